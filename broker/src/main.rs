@@ -92,7 +92,9 @@ fn main() -> ExitCode {
     match outcome {
         Ok(code) => code,
         Err(why) => {
-            why.lines().for_each(|line| eprintln!("ringlog: {line}"));
+            for line in why.lines() {
+                eprintln!("ringlog: {line}");
+            }
             ExitCode::FAILURE
         }
     }

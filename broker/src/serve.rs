@@ -158,7 +158,9 @@ impl Starting {
         let warnings = admission::warnings(image, config.node_id, config.has_bucket());
         let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
         let cordon = directories::cordon_warning(sources, &config.log_dirs);
-        warnings.iter().chain(&cordon).for_each(|line| tracing::warn!("{line}"));
+        for line in warnings.iter().chain(&cordon) {
+            tracing::warn!("{line}");
+        }
         let progress = Progress::new(&status, clocks);
         let dirs = (Locked { data, root, volume, space, lock }, self.further);
         let Opened { dirs, logs, ends, is_intact } =
@@ -369,9 +371,10 @@ fn finish(shared: &Shared, closed: Vec<Vec<ClosedLog>>) -> Result<(), String> {
     let logs: Vec<_> = closed.into_iter().flatten().collect();
     let dirs = 0..shared.dirs.open.len();
     let results: Vec<_> = dirs.map(|dir| finish_dir(shared, dir, &logs, is_complete)).collect();
-    match results.iter().all(|result| *result == Ok(true)) {
-        true => tracing::info!("stopped cleanly"),
-        false => tracing::warn!("stopped, but not cleanly: the next start checks the logs"),
+    if results.iter().all(|result| *result == Ok(true)) {
+        tracing::info!("stopped cleanly");
+    } else {
+        tracing::warn!("stopped, but not cleanly: the next start checks the logs");
     }
     results.into_iter().try_for_each(|result| result.map(drop))
 }

@@ -69,7 +69,9 @@ fn acknowledged_records_survive_a_kill_on_epoll() {
             assert_eq!(client.append(&topic, partition, batch(&[&value(partition, n)])), n);
         }
         broker.restart(Signal::KILL);
-        (0..2).for_each(|partition| assert_has_records(&mut broker.client(), &topic, partition, 6));
+        for partition in 0..2 {
+            assert_has_records(&mut broker.client(), &topic, partition, 6);
+        }
         broker.stop(Signal::TERM);
         assert_eq!(broker.lines_with("stopped cleanly").len(), 1, "{flags}");
     }

@@ -162,7 +162,9 @@ fn the_objects_of_deleted_and_untiered_topics_are_removed() {
     let store = &*open(&dir);
     let client = &mut broker.client();
     let topics = ["deleted", "untiered", "kept"].map(|name| fill(client, name));
-    topics.iter().for_each(|topic| await_entries(store, topic, 4));
+    for topic in &topics {
+        await_entries(store, topic, 4);
+    }
     let [deleted, untiered, kept] = &topics;
 
     for change in ["remote.storage.enable=false", "-remote.storage.enable"] {

@@ -25,7 +25,9 @@ fn start(options: Options) -> (Broker, Client) {
 /// Appends `batches` batches to each of the partitions.
 fn fill(client: &mut Client, topic: &Topic, partitions: Range<i32>, batches: usize) {
     let records = batch_of_size(BATCH_BYTES);
-    (0..batches).for_each(|_| client.append_to_all(topic, partitions.clone(), &records));
+    for _ in 0..batches {
+        client.append_to_all(topic, partitions.clone(), &records);
+    }
 }
 
 fn consume(client: &mut Client, topic: &Topic, index: i32, offsets: Range<i64>) {
@@ -55,7 +57,9 @@ fn with_the_default_memory_even_a_busy_shard_keeps_its_recent_records() {
     let (broker, mut client) = start(Options { memory: "", ..Options::default() });
     let topic = client.create("t", 4);
     fill(&mut client, &topic, 0..4, 60);
-    (0..4).for_each(|index| consume(&mut client, &topic, index, 0..60));
+    for index in 0..4 {
+        consume(&mut client, &topic, index, 0..60);
+    }
     assert_eq!(bytes_read(&broker), 0.0);
 }
 
@@ -119,7 +123,9 @@ fn a_long_scan_evicts_neither_recent_writes_nor_what_is_read_repeatedly() {
     fill(&mut client, &popular, 0..1, 3);
     let (broker, mut client) = restart(broker);
     fill(&mut client, &live, 0..1, 30);
-    (0..2).for_each(|_| consume(&mut client, &popular, 0, 0..3));
+    for _ in 0..2 {
+        consume(&mut client, &popular, 0, 0..3);
+    }
     consume(&mut client, &old, 0, 0..60);
     let after_the_scan = bytes_read(&broker);
     consume(&mut client, &popular, 0, 0..3);
@@ -134,7 +140,9 @@ fn a_long_scan_evicts_neither_recent_writes_nor_what_is_read_repeatedly() {
 fn deleted_records_leave_the_read_cache() {
     let (broker, mut client) = start(Options::default());
     let topic = client.create("t", 1);
-    (0..3).for_each(|_| client.append_to_all(&topic, 0..1, &batch(&[b"old"])));
+    for _ in 0..3 {
+        client.append_to_all(&topic, 0..1, &batch(&[b"old"]));
+    }
     let (broker, mut client) = restart(broker);
     consume(&mut client, &topic, 0, 0..3);
     assert!(read_cache_bytes(&broker) > 0.0);
@@ -154,7 +162,9 @@ fn half_of_the_memory_is_consumed_without_the_disk_also_from_closed_segments() {
         let (broker, mut client) = start(Options { memory: "64M", set, ..options });
         let topic = client.create("t", 2);
         fill(&mut client, &topic, 0..2, 17);
-        (0..2).for_each(|index| consume(&mut client, &topic, index, 0..17));
+        for index in 0..2 {
+            consume(&mut client, &topic, index, 0..17);
+        }
         assert_eq!(bytes_read(&broker), 0.0);
     }
 }

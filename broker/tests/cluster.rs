@@ -86,7 +86,9 @@ fn two_brokers_of_two_shards_lead_on_all_four_shards() {
     let mut cluster = Cluster::new();
     // Nodes with odd ids have two shards.
     let ids = [1, 3];
-    ids.iter().for_each(|id| cluster.start(*id, &ids));
+    for id in &ids {
+        cluster.start(*id, &ids);
+    }
     cluster.await_healthy(2);
     cluster.client(1).create("orders", 48);
     for id in ids {
@@ -108,7 +110,9 @@ fn a_single_node_grows_to_three_and_is_then_replaced_by_a_fourth() {
     cluster.write(&topic, "alone");
     cluster.kill(1);
 
-    (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
+    for id in 1..=3 {
+        cluster.start(id, &[1, 2, 3]);
+    }
     cluster.await_healthy(3);
     cluster.expect("balance --replication-factor 3", "Nothing was changed");
     cluster.expect("balance --replication-factor 3 --min-insync-replicas 2 --yes", "is balanced");
@@ -147,8 +151,12 @@ fn one_survivor_brings_the_cluster_back_after_the_majority_is_lost() {
     cluster.await_healthy(3);
     let force = |cluster: &Cluster, words| printed(&mut cluster.command(words, 3, &[1, 2, 3])).1;
     assert!(force(&cluster, "force-quorum --yes").contains("another broker has it locked"));
-    (1..=3).for_each(|id| cluster.kill(id));
-    [1, 2].into_iter().for_each(|id| fs::remove_dir_all(cluster.data(id)).unwrap());
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
+    for id in [1, 2] {
+        fs::remove_dir_all(cluster.data(id)).unwrap();
+    }
 
     assert!(force(&cluster, "force-quorum").contains("Nothing was changed"));
     assert!(force(&cluster, "force-quorum --yes").contains("It is now the only voter"));
@@ -158,7 +166,9 @@ fn one_survivor_brings_the_cluster_back_after_the_majority_is_lost() {
         (0..3).all(|at| it["brokers"][at]["is_fenced"] == (at < 2))
     });
     cluster.expect("force-leaders --yes", "");
-    [1, 2].into_iter().for_each(|id| cluster.start(id, &[1, 2, 3]));
+    for id in [1, 2] {
+        cluster.start(id, &[1, 2, 3]);
+    }
     cluster.await_healthy(3);
     cluster.kill(3);
     cluster.write(&topic, "after");
@@ -178,9 +188,13 @@ fn a_forced_election_chooses_the_replica_with_the_most_records() {
     cluster.write(&topic, "not on node 1");
     // The pause keeps node 3 in the ISR: without a majority, nobody can change it.
     cluster.pause(3);
-    [2, 3].into_iter().for_each(|id| cluster.kill(id));
+    for id in [2, 3] {
+        cluster.kill(id);
+    }
     cluster.session_ms = 3000;
-    [1, 2].into_iter().for_each(|id| cluster.start(id, &[1, 2, 3]));
+    for id in [1, 2] {
+        cluster.start(id, &[1, 2, 3]);
+    }
     cluster.await_status("the fencing of node 3", |it| {
         (0..3).all(|at| it["brokers"][at]["is_fenced"] == (at == 2))
     });
@@ -193,7 +207,9 @@ fn a_damaged_last_leader_costs_no_records_after_a_crash_of_all_nodes() {
     let mut cluster = Cluster::of_three();
     let topic = cluster.client(1).create("orders", PARTITIONS);
     let written = ["first", "second", "third"];
-    written.iter().for_each(|value| cluster.write(&topic, value));
+    for value in &written {
+        cluster.write(&topic, value);
+    }
     let segment =
         |it: &Cluster, id, index| it.data(id).join(format!("orders-{index}/{:020}.log", 0));
     for (id, index) in (1..=3).flat_map(|id| (0..PARTITIONS).map(move |index| (id, index))) {
@@ -201,8 +217,12 @@ fn a_damaged_last_leader_costs_no_records_after_a_crash_of_all_nodes() {
         eventually("the segment's write", || bytes()?.windows(5).position(|it| it == b"third"));
     }
     // The pauses keep the ISRs whole: without a majority, nobody can change them.
-    (1..=3).for_each(|id| cluster.pause(id));
-    (1..=3).for_each(|id| cluster.kill(id));
+    for id in 1..=3 {
+        cluster.pause(id);
+    }
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
     // The journals would repair the damage.
     for id in 1..=3 {
         fs::remove_file(cluster.data(id).join(journal::LIST)).unwrap();
@@ -217,7 +237,9 @@ fn a_damaged_last_leader_costs_no_records_after_a_crash_of_all_nodes() {
         fs::write(path, bytes).unwrap();
     }
     cluster.session_ms = 3000;
-    (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
+    for id in 1..=3 {
+        cluster.start(id, &[1, 2, 3]);
+    }
     cluster.await_healthy(3);
     cluster.assert_holds(&topic, &written);
     assert!((1..=3).any(|id| cluster.log(id).contains("the last leaders had lost")));
@@ -228,10 +250,14 @@ fn a_cluster_starts_after_all_of_its_addresses_have_changed() {
     let mut cluster = Cluster::of_three();
     let topic = cluster.client(1).create("orders", PARTITIONS);
     cluster.write(&topic, "before");
-    (1..=3).for_each(|id| cluster.kill(id));
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
     cluster.change_ports();
     cluster.session_ms = 3000;
-    (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
+    for id in 1..=3 {
+        cluster.start(id, &[1, 2, 3]);
+    }
     cluster.await_healthy(3);
     cluster.write(&topic, "after");
     cluster.assert_holds(&topic, &["before", "after"]);
@@ -316,7 +342,9 @@ fn a_plan_outlives_its_command_and_does_not_throttle_a_restarted_broker() {
     balance.kill().unwrap();
     assert!(cluster.tool("status").1.contains("moves 1 partition"));
 
-    (2..=3).for_each(|id| cluster.kill(id));
+    for id in 2..=3 {
+        cluster.kill(id);
+    }
     write();
     let get = |address, path| http::get(address, path).unwrap_or_default();
     let controller = cluster.http_address(1);
@@ -432,7 +460,9 @@ fn empty_nodes_found_a_quorum_with_a_static_voter_and_say_what_they_wait_for() {
     for name in ["meta.properties", "bootstrap.checkpoint"] {
         fs::copy(cluster.data(4).join(name), cluster.data(1).join(name)).unwrap();
     }
-    (1..=2).for_each(|id| cluster.start(id, &[1, 2, 3]));
+    for id in 1..=2 {
+        cluster.start(id, &[1, 2, 3]);
+    }
     eventually("the reason", || cluster.log(2).contains("A new quorum needs all").then_some(()));
     cluster.start(3, &[1, 2, 3]);
     cluster.await_healthy(3);
@@ -496,7 +526,9 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
         ];
         cluster.start(id, &[1, 2, 3]);
     };
-    (1..=3).for_each(|id| start(&mut cluster, id, "right"));
+    for id in 1..=3 {
+        start(&mut cluster, id, "right");
+    }
     cluster.await_healthy(3);
     let topic = cluster.client(1).create("orders", PARTITIONS);
     cluster.write(&topic, "first");

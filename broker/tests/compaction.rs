@@ -62,7 +62,9 @@ impl Table {
     }
 
     fn put_all(&mut self, batches: &[&str]) {
-        batches.iter().for_each(|keys| self.put(keys));
+        for keys in batches {
+            self.put(keys);
+        }
     }
 
     /// Returns one character per offset from `start`: the record's value, or a dot if it is gone.

@@ -320,9 +320,10 @@ fn a_silent_member_is_removed_after_its_groups_own_session_timeout() {
         let short = ["consumer.session.timeout.ms=200", "consumer.heartbeat.interval.ms=50"];
         set(&mut broker.client(), GROUP, "g", &short);
         // Both a restart and a heartbeat renew the session with the new, short timeout.
-        match restarts {
-            true => broker = broker.restart(),
-            false => assert_eq!(member.send(Default::default()).error_code, ErrorCode::None),
+        if restarts {
+            broker = broker.restart();
+        } else {
+            assert_eq!(member.send(Default::default()).error_code, ErrorCode::None);
         }
         let mut client = coordinator(&broker, "g");
         let request =

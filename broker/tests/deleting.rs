@@ -208,9 +208,9 @@ fn where_a_deleted_topic_began_is_nothing_to_the_next_of_its_name() {
         client.delete("t");
         assert!(!(0..4).any(|index| says(&format!("t {index} 8"))), "gone with the topic");
         let topic = client.create("t", 4);
-        (0..4).for_each(|index| {
+        for index in 0..4 {
             assert_eq!(client.append(&topic, index, batch(&[b"b".as_slice(); 3])), 0)
-        });
+        }
         let dir = crashed(&broker);
         drop(broker);
         let broker = Broker::start_on(dir, Options::default());

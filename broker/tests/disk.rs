@@ -190,7 +190,9 @@ fn a_dead_disk_costs_a_node_its_quiet_partitions_and_new_topics() {
     let mount = Mount::new(1024, &[]);
     let mut cluster = Cluster::new();
     std::os::unix::fs::symlink(&mount.at, cluster.data(1)).unwrap();
-    (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
+    for id in 1..=3 {
+        cluster.start(id, &[1, 2, 3]);
+    }
     cluster.await_healthy(3);
     let cli = cluster.cli(2);
     let quiet = cluster.client(2).create("quiet", 3);
@@ -198,7 +200,9 @@ fn a_dead_disk_costs_a_node_its_quiet_partitions_and_new_topics() {
     let write = |topic: &str, index: i32| {
         cli.feed(&format!("produce --topic {topic} --partition {index}"), b"first\n");
     };
-    (0..3).for_each(|index| write("quiet", index));
+    for index in 0..3 {
+        write("quiet", index);
+    }
 
     mount.shut_down();
     let begun = Instant::now();
@@ -211,7 +215,9 @@ fn a_dead_disk_costs_a_node_its_quiet_partitions_and_new_topics() {
     assert!(status == 503 && text.contains("disk answers with errors"), "{text}");
     wait_until("the fence", || cluster.tool("status").1.contains("fenced"));
     cli.out("topic create --topic new --partitions 3 --replication-factor 1");
-    (0..3).for_each(|index| write("new", index));
+    for index in 0..3 {
+        write("new", index);
+    }
 }
 
 #[test]
@@ -234,9 +240,10 @@ fn a_full_disk_stops_producers_and_nothing_else() {
     let mut refused = 0;
     while begun.elapsed() < FULL_FOR {
         let answer = client.produce(&topic, 0, batch(&[&value(acknowledged)]));
-        match answer.error_code.is_none() {
-            true => acknowledged = answer.base_offset + 1,
-            false => refused += 1,
+        if answer.error_code.is_none() {
+            acknowledged = answer.base_offset + 1;
+        } else {
+            refused += 1;
         }
         let data = client.fetch(&other, 0, 0);
         assert_eq!(records::values(&data.records.unwrap()), [b"kept"]);

@@ -379,7 +379,9 @@ fn a_file_system_that_turns_read_only_is_reported_and_still_read() {
     let mut client = broker.client();
     let at = mount.at.to_str().unwrap();
     let mut loads = ["idle", "busy"].map(|name| Load::new(&mut client, name, &[]));
-    loads.iter_mut().for_each(|load| load.produce(&mut client).expect("a sound disk"));
+    for load in &mut loads {
+        load.produce(&mut client).expect("a sound disk");
+    }
     run("sync", ["-f", at]).unwrap();
     // Inject an error, which ext4 handles like a device error: it remounts read-only.
     let device = run("findmnt", ["-no", "SOURCE", at]).unwrap().trim().replace("/dev/", "");

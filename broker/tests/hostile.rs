@@ -357,7 +357,9 @@ fn clients_whose_requests_pile_up_are_slowed_down_and_not_closed() {
             client.stream.socket.set_read_timeout(Some(TIMEOUT)).unwrap();
             scope.spawn(move || {
                 client.stream.write_all(frames).expect("nobody is refused");
-                (0..=requests).for_each(|_| drop(client.frame().expect("each is answered")));
+                for _ in 0..=requests {
+                    client.frame().expect("each is answered");
+                }
             })
         };
         let threads: Vec<_> = (0..clients).map(start).collect();

@@ -104,7 +104,9 @@ fn replicas_are_spread_and_survive_a_kill_and_a_change_of_paths() {
     fs::rename(std::mem::replace(&mut paths[1], renamed), &paths[1]).unwrap();
     let mut broker = launch(&paths).start();
     let mut client = broker.client();
-    (0..12).for_each(|index| assert_eq!(read(&mut client, &topic, index), [b"first"]));
+    for index in 0..12 {
+        assert_eq!(read(&mut client, &topic, index), [b"first"]);
+    }
     assert_eq!(placement(&mut client, "t"), before);
     broker.stop(Signal::TERM);
     for path in &paths {
@@ -335,7 +337,9 @@ fn the_metadata_can_have_a_directory_of_its_own() {
     client.append_to_all(&topic, 0..2, &batch(&[b"first"]));
     assert_eq!(Vec::from_iter(describe(&mut client).into_iter().map(|it| it.log_dir)), paths);
     broker.restart(Signal::KILL);
-    (0..2).for_each(|index| assert_eq!(read(&mut broker.client(), &topic, index), [b"first"]));
+    for index in 0..2 {
+        assert_eq!(read(&mut broker.client(), &topic, index), [b"first"]);
+    }
     assert!(names(&metadata, "t-").is_empty() && names(&metadata, "__cluster_metadata").len() == 1);
 }
 

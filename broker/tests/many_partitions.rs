@@ -346,9 +346,10 @@ impl Bench {
 /// milliseconds of flushes, which these tests are not about.
 fn dir(name: &str) -> Dir {
     let memory = Path::new("/dev/shm");
-    match memory.is_dir() {
-        true => Dir::at(memory.join(format!("ringlog-test-{name}-{}", std::process::id()))),
-        false => Dir::fresh(),
+    if memory.is_dir() {
+        Dir::at(memory.join(format!("ringlog-test-{name}-{}", std::process::id())))
+    } else {
+        Dir::fresh()
     }
 }
 

@@ -100,7 +100,9 @@ fn a_log_with_damage_in_flushed_records_is_refused_and_not_cut() {
 fn a_snapshot_that_is_ahead_of_the_log_replaces_it_unless_later_records_were_flushed() {
     let (broker, topic) = snapshotted(KEEP_ALL);
     let dir = broker.stop();
-    files(&dir, "log").iter().for_each(|path| fs::remove_file(path).unwrap());
+    for path in &files(&dir, "log") {
+        fs::remove_file(path).unwrap();
+    }
     assert!(Broker::refusal(dir.path()).contains("lacks records that were flushed"));
     fs::remove_file(dir.path().join(METADATA).join("ringlog.flushed")).unwrap();
     start_with_topic(dir, &topic).restart();

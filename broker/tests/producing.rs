@@ -581,7 +581,9 @@ fn rule_31_a_pipeline_is_appended_in_its_order_on_every_shard() {
                     (index, idempotent(producer, 0, sequence, count))
                 };
                 let parts: Vec<_> = [3, 0, 5, 1, 4, 2].map(part).into();
-                sequences.iter_mut().for_each(|sequence| *sequence += count as i32);
+                for sequence in &mut sequences {
+                    *sequence += count as i32;
+                }
                 let (version, acks) = [(9, -1), (9, 1), (13, -1)][round as usize % 3];
                 let id = client.send(&produce::API, version, &produce_to(acks, &topic, &parts));
                 ids.push_back((version, id));
@@ -589,7 +591,9 @@ fn rule_31_a_pipeline_is_appended_in_its_order_on_every_shard() {
                     read(&mut client, ids.pop_front().unwrap());
                 }
             }
-            ids.into_iter().for_each(|id| read(&mut client, id));
+            for id in ids {
+                read(&mut client, id);
+            }
         }
         for index in 0..6 {
             let mut expected = 0;

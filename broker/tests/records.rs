@@ -224,12 +224,11 @@ fn rule_15_records_that_contradict() {
         let plain = case(what, bytes.clone(), expected);
         let gzip = case(what, rebodied(&good(), Compression::Gzip, &gzip), expected);
         // Kafka accepts wrong offset deltas in a plain batch, but fails on a compressed one.
-        match what.starts_with("offset") {
-            true => cases.extend([
-                plain.but_kafka_says("NONE"),
-                gzip.but_kafka_says("UNKNOWN_SERVER_ERROR"),
-            ]),
-            false => cases.extend([plain, gzip]),
+        if what.starts_with("offset") {
+            cases
+                .extend([plain.but_kafka_says("NONE"), gzip.but_kafka_says("UNKNOWN_SERVER_ERROR")])
+        } else {
+            cases.extend([plain, gzip])
         }
     }
     check(&target, &topic, cases);

@@ -285,7 +285,9 @@ fn three_nodes_lose_their_disks_and_a_group_continues_where_it_had_committed() {
     let orders = old.create("orders", &format!("{flags} {TIERED}"));
     (0..3).for_each(|index| _ = old.write(&orders, index, "abcd"));
     old.commit("billing", "orders", 3, 2);
-    (0..3).for_each(|index| bucket.await_end(&orders, index, 3));
+    for index in 0..3 {
+        bucket.await_end(&orders, index, 3);
+    }
     bucket.await_backups("orders", 3, 2);
     drop(old);
 

@@ -54,7 +54,9 @@ fn a_request_costs_one_message_and_one_answer_for_each_shard_that_it_touches() {
         let messages = || broker.metrics().sum("ringlog_shard_bus_messages_total", &[]);
         let before = messages();
         let began = std::time::Instant::now();
-        (0..REQUESTS).for_each(|_| client.append_to_all(&topic, 0..64, &batch(&[b"more"])));
+        for _ in 0..REQUESTS {
+            client.append_to_all(&topic, 0..64, &batch(&[b"more"]));
+        }
         // The shards also report to each other a few times a second.
         let reports = (began.elapsed().as_secs_f64() + 1.0) * 10.0 * shards as f64;
         let each = (messages() - before - reports) / REQUESTS as f64;

@@ -106,7 +106,9 @@ impl Member {
 
 fn settle(members: &mut [Member], counts: [usize; 2]) {
     eventually("the assignment", || {
-        members.iter_mut().for_each(|it| assert_eq!(it.beat().error_code, ErrorCode::None));
+        for it in members.iter_mut() {
+            assert_eq!(it.beat().error_code, ErrorCode::None);
+        }
         let is_stable = members[0].describe().group_state == "Stable";
         (is_stable && members.iter().all(|it| it.counts() == counts)).then_some(())
     });

@@ -86,7 +86,9 @@ impl Bucket {
     fn change(&self, weather: Weather) {
         let before = std::mem::replace(&mut *self.weather.lock().unwrap(), weather);
         if let Weather::Holding(held) = before {
-            held.into_iter().for_each(|(request, done)| self.send(request, done));
+            for (request, done) in held {
+                self.send(request, done);
+            }
         }
     }
 
@@ -156,8 +158,12 @@ fn a_session_reads_many_partitions_from_their_beginning_on_all_shards() {
     let broker = bucket.start(Dir::fresh(), 2, &[]);
     let mut client = broker.client();
     let topic = create(&mut client, 4, &[]);
-    (0..4).for_each(|index| fill(&mut client, &topic, index, now_ms(), 44));
-    (0..4).for_each(|index| await_offset(&mut client, &topic, index, EARLIEST_LOCAL, 40));
+    for index in 0..4 {
+        fill(&mut client, &topic, index, now_ms(), 44);
+    }
+    for index in 0..4 {
+        await_offset(&mut client, &topic, index, EARLIEST_LOCAL, 40);
+    }
 
     let mut next = [0; 4];
     let mut session_id = 0;
@@ -177,8 +183,8 @@ fn a_session_reads_many_partitions_from_their_beginning_on_all_shards() {
             let found = offsets(data);
             let next = &mut next[data.partition_index as usize];
             assert_eq!(found, Vec::from_iter(*next..*next + found.len() as i64));
-            *next = *next + found.len() as i64;
-            count = count + found.len();
+            *next += found.len() as i64;
+            count += found.len();
             changed.push(data.partition_index);
         }
         assert!(count <= 6 && session_id != 0, "{count} records exceed max_bytes");
@@ -365,7 +371,9 @@ fn a_slow_or_dead_bucket_holds_back_no_other_partition() {
     for (index, end) in [(0, 44), (1, 44), (2, 2)] {
         fill(&mut client, &topic, index, time, end);
     }
-    (0..2).for_each(|index| await_offset(&mut client, &topic, index, EARLIEST_LOCAL, 40));
+    for index in 0..2 {
+        await_offset(&mut client, &topic, index, EARLIEST_LOCAL, 40);
+    }
     let fetch_beside_local = |client: &mut Client, from| {
         let request = waiting(&topic, &[(0, from), (1, from), (2, 0)]);
         let response: FetchResponse = client.call(&fetch::API, 12, &request);

@@ -389,7 +389,9 @@ fn rule_76_compacted_logs_restore_committed_aborted_and_open_transactions() {
     }
     assert_eq!(producer.produce(&broker, 12, &topic, 0, "v1"), ErrorCode::None);
     let mut client = broker.client().coordinator(KEY_GROUP, "much");
-    (0..4).for_each(|_| commit_much(&mut client));
+    for _ in 0..4 {
+        commit_much(&mut client);
+    }
     let long_id = "x".repeat(30_000);
     let epoch = (0..80).map(|_| init(&broker, &long_id).epoch).max().expect("an epoch");
     await_compaction(&broker, "__consumer_offsets", 900_000);

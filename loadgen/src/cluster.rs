@@ -232,7 +232,9 @@ impl Cluster {
             for (topic, own) in self.by_topic(&partitions, |it| *it) {
                 let indexes: Vec<i32> = own.iter().map(|it| topic.index(*it)).collect();
                 let found = control.offsets(&topic.name, &indexes, timestamp, isolation)?;
-                own.iter().for_each(|it| offsets[*it] = found[&topic.index(*it)]);
+                for it in own {
+                    offsets[*it] = found[&topic.index(*it)];
+                }
             }
         }
         Ok(offsets)

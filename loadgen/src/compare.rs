@@ -90,9 +90,10 @@ pub struct Summary {
 /// The options are wrong, or the results cannot be written. Failed runs are in the summary.
 pub fn run(arguments: &Arguments) -> Result<Summary, Error> {
     interrupt::watch()?;
-    let (results, configurations) = match arguments.log.is_empty() {
-        true => (Results::default(), plan::configurations(arguments)?),
-        false => (read_logs(&arguments.log)?, Vec::new()),
+    let (results, configurations) = if arguments.log.is_empty() {
+        (Results::default(), plan::configurations(arguments)?)
+    } else {
+        (read_logs(&arguments.log)?, Vec::new())
     };
     let folder = create_folder(arguments.output.as_deref())?;
     Session { arguments, configurations: &configurations, folder, results, runs: 0 }.finish()
@@ -192,7 +193,9 @@ impl Session<'_> {
                     Err(_) if interrupt::was_asked() => {}
                     Err(error) => row.failure = Some(error.to_string()),
                 }
-                row.failure.iter().for_each(|failure| say!("  failed: {failure}"));
+                for failure in &row.failure {
+                    say!("  failed: {failure}");
+                }
                 page::write(&self.results, &self.folder)?;
             }
             // This way, a machine that gets slower or faster affects all configurations alike.

@@ -148,7 +148,9 @@ impl Consumer {
             return Ok(false);
         }
         let ended_at = *self.producers_ended_at.get_or_insert_with(|| {
-            readers.iter_mut().for_each(|it| it.end = Some(arrivals.of(it.partition).end));
+            for it in readers.iter_mut() {
+                it.end = Some(arrivals.of(it.partition).end);
+            }
             cx.now
         });
         cx.check_timeout(ended_at.max(*moved_at), "an acknowledged message could not be read")?;

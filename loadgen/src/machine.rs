@@ -50,7 +50,9 @@ pub fn on_cpus<T>(cpus: &[usize], action: impl FnOnce() -> Result<T, Error>) -> 
     let failed = |error: rustix::io::Errno| Error::io(format!("use CPUs {cpus:?}"), error.into());
     let before = rustix::thread::sched_getaffinity(None).map_err(failed)?;
     let mut set = CpuSet::new();
-    cpus.iter().for_each(|cpu| set.set(*cpu));
+    for cpu in cpus {
+        set.set(*cpu);
+    }
     sched_setaffinity(None, &set).map_err(failed)?;
     let result = action();
     sched_setaffinity(None, &before).map_err(failed)?;

@@ -222,7 +222,9 @@ impl Producer {
                 cx.read_clock();
                 for request in in_flight.drain(..) {
                     state.count_request(cx);
-                    request.into_iter().for_each(|batch| state.acknowledged(cx, batch, -1));
+                    for batch in request {
+                        state.acknowledged(cx, batch, -1);
+                    }
                 }
                 return cx.wake_at(cx.now);
             }
@@ -242,7 +244,9 @@ impl Producer {
 fn count_given_up(cx: &mut Context<'_>, due: &DueTimes, was_sent: bool) {
     *if was_sent { &mut cx.counts.unanswered } else { &mut cx.counts.unsent } += due.count();
     cx.second.produce.waited(cx.now, due);
-    (0..cx.options.consuming.groups).for_each(|_| cx.second.end_to_end.waited(cx.now, due));
+    for _ in 0..cx.options.consuming.groups {
+        cx.second.end_to_end.waited(cx.now, due);
+    }
 }
 
 impl Client for Producer {
@@ -271,7 +275,9 @@ impl Client for Producer {
         }
         let next = self.source.admit(cx.now, &mut self.state.accumulator, &mut cx.second.own_delay);
         cx.wake_at(next.max(cx.now + self.admission_interval));
-        (0..self.routes.len()).for_each(|position| self.send(cx, position));
+        for position in 0..self.routes.len() {
+            self.send(cx, position);
+        }
         let State { accumulator, transactions, identity, .. } = &mut self.state;
         cx.wake_at(self.check_at.min(accumulator.route_at));
         let is_done = self.source.is_exhausted() && accumulator.unacknowledged == 0;
@@ -333,7 +339,9 @@ impl Client for Producer {
     fn finish(&mut self, cx: &mut Context<'_>) {
         self.give_up(cx, true);
         let in_flight = self.routes.iter().flat_map(|route| route.in_flight.iter().flatten());
-        in_flight.for_each(|batch| count_given_up(cx, &batch.due, true));
+        for batch in in_flight {
+            count_given_up(cx, &batch.due, true);
+        }
         let counts = &mut cx.counts;
         let served = self.state.served;
         let ended_at = if let Phase::Finished(at) = self.phase { at } else { cx.now };

@@ -225,9 +225,10 @@ impl Report {
     /// The report for people.
     pub fn text(&self) -> String {
         let Report { work, counts, usage, .. } = self;
-        let [name, verb, latency] = match self.has_producers {
-            true => ["produce", "acknowledged", "ack"],
-            false => ["consume", "read", "fetch"],
+        let [name, verb, latency] = if self.has_producers {
+            ["produce", "acknowledged", "ack"]
+        } else {
+            ["consume", "read", "fetch"]
         };
         let seconds = counts.seconds;
         let mut lines = vec![self.setup.clone(), format!("{name}: {}", work.line(verb))];

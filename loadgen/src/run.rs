@@ -74,9 +74,10 @@ fn with_topics(options: &Options) -> Result<Report, Error> {
 
 /// The sets of partitions that each have their own producers and groups.
 fn partition_sets(options: &Options, cluster: &Cluster) -> Vec<Range<usize>> {
-    match options.topics.per_topic {
-        true => cluster.topics.iter().map(|topic| topic.partitions.clone()).collect(),
-        false => std::iter::once(0..cluster.partitions()).collect(),
+    if options.topics.per_topic {
+        cluster.topics.iter().map(|topic| topic.partitions.clone()).collect()
+    } else {
+        std::iter::once(0..cluster.partitions()).collect()
     }
 }
 

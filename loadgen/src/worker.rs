@@ -217,7 +217,9 @@ impl<'a> Worker<'a> {
             self.cx.counts.failure = Some(error.to_string());
         }
         let Worker { mut cx, mut clients, index: worker, number, .. } = self;
-        clients.iter_mut().for_each(|client| client.finish(&mut cx));
+        for client in &mut clients {
+            client.finish(&mut cx);
+        }
         let is_last = shared.workers_running.fetch_sub(1, Ordering::AcqRel) == 1;
         if let Some(arrivals) = shared.arrivals.as_ref().filter(|_| is_last) {
             cx.counts.unread = arrivals.finish(cx.now, &mut cx.second.end_to_end);

@@ -102,7 +102,9 @@ fn logs_are_rounds_unless_they_overlap_in_time() {
     let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
     for (name, began) in ["a1", "b1", "a2", "b2", "a3", "b3"].iter().zip([0, 1, 50, 51, 99, 98]) {
         let mut log = hdr_log::HdrLog::create(&site.1.path().join(name)).unwrap();
-        logged.intervals.iter().for_each(|it| log.write(&it.tag, it.second, &it.latencies));
+        for it in &logged.intervals {
+            log.write(&it.tag, it.second, &it.latencies);
+        }
         let mut report = Report { began: began.into(), ..logged.report.clone() };
         report.counts.seconds = 40.0;
         report.work.messages_per_second = 500.0;

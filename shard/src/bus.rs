@@ -141,9 +141,10 @@ impl<M: Send> Bus<M> {
     pub(crate) fn take_arrivals(&self) -> Vec<Arrival> {
         let peer = &self.peers[self.me.index()];
         // The flag is cleared first, so that any later connection sets it again.
-        match self.has_arrivals() && peer.has_arrivals.swap(false, Ordering::AcqRel) {
-            true => std::mem::take(&mut *peer.arrivals()),
-            false => Vec::new(),
+        if self.has_arrivals() && peer.has_arrivals.swap(false, Ordering::AcqRel) {
+            std::mem::take(&mut *peer.arrivals())
+        } else {
+            Vec::new()
         }
     }
 

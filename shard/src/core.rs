@@ -267,9 +267,12 @@ impl<M: Send + 'static> Core<M> {
     /// the kernel's send buffer, which a slow peer needs many seconds to empty. That costs a system
     /// call while output is waiting.
     pub fn output_progress(&self, conn: ConnId) -> u64 {
-        self.conns.get(conn).map_or(0, |found| match found.is_flushed() {
-            true => found.sent,
-            false => found.sent.wrapping_sub(found.socket.unacknowledged_bytes() as u64),
+        self.conns.get(conn).map_or(0, |found| {
+            if found.is_flushed() {
+                found.sent
+            } else {
+                found.sent.wrapping_sub(found.socket.unacknowledged_bytes() as u64)
+            }
         })
     }
 

@@ -298,7 +298,9 @@ mod tests {
             };
             Arc::new(Sequence::default()).push(&threads, Box::new(job));
         }
-        (0..8).for_each(|_| starts.recv_timeout(TIMEOUT).unwrap());
+        for _ in 0..8 {
+            starts.recv_timeout(TIMEOUT).unwrap();
+        }
         let grown = count(&threads);
         release.wait();
         assert_eq!(grown, 8);

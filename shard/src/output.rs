@@ -124,20 +124,24 @@ impl Output {
 
     /// Removes the first `bytes` of the queue. A queue uses either this or [`Output::take`].
     pub(crate) fn advance(&mut self, bytes: usize, spares: &mut Spares) {
-        self.bytes = self.bytes - bytes;
-        self.taken = self.taken + bytes;
+        self.bytes -= bytes;
+        self.taken += bytes;
         let mut whole = 0;
         while let Some(piece) = self.pieces.get(whole).filter(|it| it.bytes().len() <= self.taken) {
             self.taken -= piece.bytes().len();
             whole += 1;
         }
-        self.pieces.drain(..whole).for_each(|piece| spares.keep(piece));
+        for piece in self.pieces.drain(..whole) {
+            spares.keep(piece);
+        }
     }
 
     pub(crate) fn clear(&mut self, spares: &mut Spares) {
         self.bytes = 0;
         self.taken = 0;
-        self.pieces.drain(..).for_each(|piece| spares.keep(piece));
+        for piece in self.pieces.drain(..) {
+            spares.keep(piece);
+        }
     }
 }
 

@@ -91,7 +91,9 @@ impl<M: Send> Remote<M> {
 
     /// Ends all loops after their current turn.
     pub fn stop(&self) {
-        self.mailboxes.iter().for_each(|mailbox| mailbox.stop());
+        for mailbox in self.mailboxes.iter() {
+            mailbox.stop();
+        }
     }
 }
 
@@ -251,7 +253,9 @@ where
     drop(told);
     if let Err(error) = await_reports(&reports, config.shards) {
         drop(gates);
-        threads.into_iter().for_each(|thread| drop(thread.join()));
+        for thread in threads {
+            let _ = thread.join();
+        }
         return Err(error);
     }
     for gate in gates {
@@ -396,7 +400,9 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Core<M>, StartErro
     } else {
         let refused = |error| StartError::NoIoUring(probe::ring(Err(error)));
         let mut ring = Ring::new(sizes).map_err(refused)?;
-        config.file_threads_max().into_iter().for_each(|count| ring.allow_workers(count));
+        if let Some(count) = config.file_threads_max() {
+            ring.allow_workers(count);
+        }
         ring.register_pool(&pool, config.registered_bytes_max);
         (ring.duplicate_descriptor(), seam::Ring::Uring(ring))
     };

@@ -198,7 +198,9 @@ impl<S: Service> Shard<S> {
     #[inline(never)]
     fn complete_all(&mut self, all: Vec<Completion<impl Into<Socket>, impl Buffer>>) -> bool {
         let busy = !all.is_empty();
-        all.into_iter().for_each(|completion| self.complete(completion));
+        for completion in all {
+            self.complete(completion);
+        }
         busy
     }
 
@@ -252,9 +254,10 @@ impl<S: Service> Shard<S> {
         match result {
             Ok(Some(buffer)) => {
                 found.starved_since = None;
-                match has_tls {
-                    true => secure::received(self, conn, &buffer),
-                    false => self.bytes(conn, &buffer),
+                if has_tls {
+                    secure::received(self, conn, &buffer);
+                } else {
+                    self.bytes(conn, &buffer);
                 }
                 self.fit_group(conn, &buffer);
                 buffer.recycle(&mut self.core.ring);
@@ -385,9 +388,10 @@ impl<S: Service> Shard<S> {
         let bytes = result.unwrap_or(0);
         found.lent -= batch.bytes();
         found.sent += bytes as u64;
-        match was_copied {
-            true => core.counts.sent.zero_copy_copied += bytes as u64,
-            false => core.counts.sent.zero_copy += bytes as u64,
+        if was_copied {
+            core.counts.sent.zero_copy_copied += bytes as u64;
+        } else {
+            core.counts.sent.zero_copy += bytes as u64;
         }
         if !is_reported {
             // An ordinary send takes the rest. It fails too if the connection is broken.

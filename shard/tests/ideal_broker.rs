@@ -137,7 +137,9 @@ impl Service for IdealBroker {
         let begun = self.begun.entry(conn).or_default();
         let complete = (*begun + bytes.len()) / size;
         *begun = (*begun + bytes.len()) % size;
-        (0..complete).for_each(|_| self.handle_request(core, conn));
+        for _ in 0..complete {
+            self.handle_request(core, conn);
+        }
     }
 
     fn drained(&mut self, _: &mut Core<Message>, _: ConnId) {}
@@ -169,9 +171,10 @@ impl Service for IdealBroker {
         self.writes += 1;
         self.frame.clear();
         while let Some((from, request)) = self.unwritten.pop() {
-            match from == core.shard() {
-                true => self.appended(core, request),
-                false => assert!(core.post(from, Message::Appended { request }).is_ok()),
+            if from == core.shard() {
+                self.appended(core, request)
+            } else {
+                assert!(core.post(from, Message::Appended { request }).is_ok())
             }
         }
     }
@@ -245,7 +248,9 @@ fn measure(workload: &'static Workload, steps_per_batch: u64, shards: usize) -> 
     let producers = std::thread::spawn(move || produce(workload, address, end));
     let count = || {
         let (sender, counts) = channel();
-        (0..shards).for_each(|it| broker.post(ShardId(it as u16), Message::Count(sender.clone())));
+        for it in 0..shards {
+            broker.post(ShardId(it as u16), Message::Count(sender.clone()));
+        }
         let add = |sum: (Duration, u32), (time, writes)| (sum.0 + time, sum.1 + writes);
         (Instant::now(), counts.iter().take(shards).fold((Duration::ZERO, 0), add))
     };

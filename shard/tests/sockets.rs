@@ -153,7 +153,9 @@ impl Service for Echo {
         let now = core.now();
         let (over, rest): (Vec<_>, Vec<_>) = self.paused.drain(..).partition(|(_, at)| *at <= now);
         self.paused = rest;
-        over.into_iter().for_each(|(conn, _)| core.resume(conn));
+        for (conn, _) in over {
+            core.resume(conn);
+        }
         core.wake_at(self.paused.iter().map(|(_, at)| *at).min());
     }
 
@@ -301,9 +303,10 @@ fn a_connection_falls_back_on_loopback_and_when_the_kernel_reports_a_copy() {
             for round in 0..3 {
                 stream.write_all(&[COMMAND_LEND, round]).unwrap();
                 expect(&mut stream, &vec![round; LENT_BYTES]);
-                match round < tries {
-                    true => expected.zero_copy_copied += LENT_BYTES as u64,
-                    false => expected.copy += LENT_BYTES as u64,
+                if round < tries {
+                    expected.zero_copy_copied += LENT_BYTES as u64;
+                } else {
+                    expected.copy += LENT_BYTES as u64;
                 }
                 wait_until("the report", || *counts.sent.lock().unwrap() == expected);
             }

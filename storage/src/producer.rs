@@ -152,7 +152,9 @@ impl ProducerEntry {
     fn put_before(&mut self, earlier: &[BatchEntry]) {
         let known = self.batches().to_vec();
         self.batches_count = 0;
-        earlier.iter().chain(&known).for_each(|batch| self.push(*batch));
+        for batch in earlier.iter().chain(&known) {
+            self.push(*batch);
+        }
     }
 
     fn begin_epoch(&mut self, epoch: i16) {
@@ -441,7 +443,9 @@ impl ProducerTable {
         }
         let next = next.next().map(|(id, _)| *id);
         self.expiring = next.unwrap_or(0);
-        expired.into_iter().for_each(|id| self.forget(id));
+        for id in expired {
+            self.forget(id);
+        }
         next.is_none()
     }
 

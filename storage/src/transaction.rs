@@ -153,9 +153,10 @@ pub fn decode_index(base_offset: i64, bytes: &[u8]) -> Result<Vec<AbortedTxn>, T
 
 /// Checks that `bytes` is a valid length for a `.txnindex` file.
 pub(crate) fn check_index_size(bytes: u64) -> Result<(), TxnIndexError> {
-    match bytes > TXN_INDEX_BYTES_MAX || !bytes.is_multiple_of(TXN_ENTRY_BYTES as u64) {
-        true => Err(TxnIndexError::Size { bytes }),
-        false => Ok(()),
+    if bytes > TXN_INDEX_BYTES_MAX || !bytes.is_multiple_of(TXN_ENTRY_BYTES as u64) {
+        Err(TxnIndexError::Size { bytes })
+    } else {
+        Ok(())
     }
 }
 

@@ -75,9 +75,10 @@ impl<T: Edit + Default> Edit for Option<T> {
     fn edit(&mut self, version: i16, path: &mut Vec<&'static str>, editor: &mut Editor<'_>) {
         let mut is_present = self.is_some();
         editor(path, Field::IsPresent(&mut is_present));
-        match is_present {
-            true => self.get_or_insert_default().edit(version, path, editor),
-            false => *self = None,
+        if is_present {
+            self.get_or_insert_default().edit(version, path, editor)
+        } else {
+            *self = None;
         }
     }
 }

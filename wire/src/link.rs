@@ -242,9 +242,10 @@ impl PushDecoder {
             return Ok(None);
         }
         let (header, crc) = self.partial.split_at(HEADER_BYTES);
-        let push = match crc32c::crc32c(header).to_le_bytes() == crc {
-            true => Push::decode(header),
-            false => Err(LinkError::Checksum),
+        let push = if crc32c::crc32c(header).to_le_bytes() == crc {
+            Push::decode(header)
+        } else {
+            Err(LinkError::Checksum)
         };
         self.partial.clear();
         push.map(Some)

@@ -228,7 +228,9 @@ impl<T: Wire> Wire for Vec<T> {
         self.iter().all(|element| element.fits(version))
     }
     fn visit_errors(&self, tell: &mut dyn FnMut(ErrorCode)) {
-        self.iter().for_each(|element| element.visit_errors(tell));
+        for element in self {
+            element.visit_errors(tell);
+        }
     }
 }
 

@@ -127,7 +127,9 @@ fn add_batches() {
         if *api == produce::API {
             let Ok(view) = produce::RequestView::parse(version, body) else { continue };
             let partitions = view.topics().flat_map(|topic| topic.partitions());
-            partitions.filter_map(|partition| partition.records).for_each(|it| add("batch", it));
+            for it in partitions.filter_map(|partition| partition.records) {
+                add("batch", it);
+            }
         }
     }
     for input in inputs("response") {
@@ -135,7 +137,9 @@ fn add_batches() {
         if *api == fetch::API {
             let Ok(view) = fetch::ResponseView::parse(version, body) else { continue };
             let partitions = view.topics().flat_map(|topic| topic.partitions());
-            partitions.for_each(|partition| add("batch", partition.records));
+            for partition in partitions {
+                add("batch", partition.records);
+            }
         }
     }
 }
@@ -159,9 +163,10 @@ fn add_records() {
     while let Ok((batch, after)) = Batch::parse(rest) {
         rest = after;
         for record in batch.records().flatten() {
-            let kind = match batch.header().is_control() {
-                true => record.key.and_then(|key| key.get(3)).map_or(0, |kind| kind + 1),
-                false => 0,
+            let kind = if batch.header().is_control() {
+                record.key.and_then(|key| key.get(3)).map_or(0, |kind| kind + 1)
+            } else {
+                0
             };
             add("records", &[&[kind], record.value.unwrap_or_default()].concat());
         }

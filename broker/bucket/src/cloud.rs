@@ -238,11 +238,10 @@ impl Client {
         };
         let secrets = Secrets::among(variables);
         let failed = |error: Error| secrets.hide(&format_args!("{error} ({})", cause(&error)));
-        let store: Box<dyn ObjectStore> = match is_gcs {
-            true => {
-                Box::new(gcs(bucket, variables)?.build().map_err(|it| gcs_failed(&it, variables))?)
-            }
-            false => Box::new(s3(bucket, variables)?.build().map_err(failed)?),
+        let store: Box<dyn ObjectStore> = if is_gcs {
+            Box::new(gcs(bucket, variables)?.build().map_err(|it| gcs_failed(&it, variables))?)
+        } else {
+            Box::new(s3(bucket, variables)?.build().map_err(failed)?)
         };
         let requests = Semaphore::new(REQUESTS_MAX);
         let large_puts = Semaphore::new(LARGE_PUTS_MAX);
@@ -274,12 +273,13 @@ impl Client {
         if let Some(message) = element(&cause, "Message") {
             text += &format!("{MESSAGE_START}{}{MESSAGE_END}", tidy(message));
         }
-        match ["//169.254.169.254", "//metadata.google."].iter().any(|it| whole.contains(it)) {
-            true => format!(
+        if ["//169.254.169.254", "//metadata.google."].iter().any(|it| whole.contains(it)) {
+            format!(
                 "the environment has no credentials, and the machine's metadata service gave \
                  none: {text}"
-            ),
-            false => text,
+            )
+        } else {
+            text
         }
     }
 

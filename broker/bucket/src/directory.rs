@@ -87,9 +87,10 @@ fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 fn refuse_link(path: &Path) -> io::Result<()> {
-    match path.is_symlink() {
-        true => Err(io::Error::other(format!("{} is a symbolic link; remove it", path.display()))),
-        false => Ok(()),
+    if path.is_symlink() {
+        Err(io::Error::other(format!("{} is a symbolic link; remove it", path.display())))
+    } else {
+        Ok(())
     }
 }
 
@@ -216,7 +217,9 @@ impl Directory {
         if lock.try_lock().is_ok() {
             // A leftover that cannot be removed must not make all puts fail.
             let leftovers = fs::read_dir(&temp)?.flatten().filter(is_temporary);
-            leftovers.for_each(|entry| drop(remove(&entry.path())));
+            for entry in leftovers {
+                let _ = remove(&entry.path());
+            }
             lock.unlock()?;
         }
         wait_for(|| lock.try_lock_shared())?;

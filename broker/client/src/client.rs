@@ -133,15 +133,16 @@ impl Client {
             return Err(Error::invalid("--bootstrap-server: expected HOST:PORT, found nothing"));
         }
         let reasons = reasons.join("; ");
-        Err(cannot_connect(match reasons.contains("the TLS handshake failed") {
-            true => format!(
+        Err(cannot_connect(if reasons.contains("the TLS handshake failed") {
+            format!(
                 "{reasons}; check that the listener has TLS, that the trust store in \
                  --command-config covers its certificate, and that the certificate names this host"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "no broker answers ({reasons}); start one with `ringlog`, or give its address with \
                  --bootstrap-server"
-            ),
+            )
         }))
     }
 
@@ -238,12 +239,13 @@ impl Client {
                     .about(self.address());
             }
         };
-        let why = match api == api_versions::API.name {
-            true => format!("it {what}"),
-            false => format!(
+        let why = if api == api_versions::API.name {
+            format!("it {what}")
+        } else {
+            format!(
                 "the broker {what}; check its log, and that its controllers are running. If it \
                  needs a login, give --command-config"
-            ),
+            )
         };
         cannot_connect(why).about(self.address())
     }

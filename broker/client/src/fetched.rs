@@ -171,9 +171,10 @@ impl Delivery<'_> {
     }
 
     fn outcome(&self, aborted: &mut Aborted, batch: &BatchHeader) -> Option<Uncommitted> {
-        match self.is_unstable {
-            true => batch.is_transactional().then_some(Uncommitted::Undecided),
-            false => aborted.contains(batch).then_some(Uncommitted::Aborted),
+        if self.is_unstable {
+            batch.is_transactional().then_some(Uncommitted::Undecided)
+        } else {
+            aborted.contains(batch).then_some(Uncommitted::Aborted)
         }
     }
 

@@ -200,7 +200,9 @@ fn assignment(topics: impl Iterator<Item = (String, Vec<i32>)>) -> BTreeMap<Stri
     let topics =
         topics.filter(|(name, indexes)| !indexes.is_empty() && check_topic_name(name).is_ok());
     let mut all: BTreeMap<_, _> = topics.collect();
-    all.values_mut().for_each(|indexes| indexes.sort_unstable());
+    for indexes in all.values_mut() {
+        indexes.sort_unstable();
+    }
     all
 }
 
@@ -370,7 +372,9 @@ impl Group {
         if bytes <= *room / 2 {
             *room -= bytes;
         } else {
-            self.members.iter_mut().for_each(|member| member.assignment.clear());
+            for member in &mut self.members {
+                member.assignment.clear();
+            }
             self.problem = Some(too_large(&self.name));
         }
         self

@@ -340,7 +340,9 @@ impl Admin {
         let topics = self.metadata(Some(&topics.collect::<Vec<_>>()))?;
         let counts = topics.iter().filter(|it| it.error_code.is_none());
         let counts = counts.map(|it| (name_of(it), it.partitions.len() as i32)).collect();
-        groups.iter_mut().for_each(|group| group.drop_absent_inputs(&counts));
+        for group in groups.iter_mut() {
+            group.drop_absent_inputs(&counts);
+        }
         let ends = self.offsets(&Vec::from_iter(keys(groups)), LATEST, false);
         for group in groups {
             for it in &mut group.partitions {

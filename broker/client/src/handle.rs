@@ -218,9 +218,10 @@ impl Admin {
         for topic in &mut response.topics {
             topic.partitions.sort_by_key(|partition| partition.partition_index);
             let leaders = topic.partitions.iter().map(|it| (it.partition_index, it.leader_id));
-            match topic.error_code.is_none() {
-                true => self.leaders.insert(name_of(topic).into(), leaders.collect()),
-                false => self.leaders.remove(name_of(topic)),
+            if topic.error_code.is_none() {
+                self.leaders.insert(name_of(topic).into(), leaders.collect());
+            } else {
+                self.leaders.remove(name_of(topic));
             };
         }
         Ok(response.topics)

@@ -126,12 +126,11 @@ impl Admin {
             for it in topic.partitions {
                 let name = &topic.name;
                 let index = it.partition_index;
-                let offset =
-                    match it.error_code.is_none() {
-                        true => Ok(it.offset),
-                        false => Err(Error::of_leader(it.error_code, None)
-                            .about(format_args!("{name}-{index}"))),
-                    };
+                let offset = if it.error_code.is_none() {
+                    Ok(it.offset)
+                } else {
+                    Err(Error::of_leader(it.error_code, None).about(format_args!("{name}-{index}")))
+                };
                 offsets.insert((name.clone(), index), offset);
             }
         }

@@ -72,7 +72,9 @@ impl Admin {
             });
             let mut open = admin.open_in(keys.collect())?;
             let ids = admin.ids_of(open.iter().map(|it| it.producer_id).collect())?;
-            open.iter_mut().for_each(|it| it.transactional_id = ids.get(&it.producer_id).cloned());
+            for it in &mut open {
+                it.transactional_id = ids.get(&it.producer_id).cloned();
+            }
             open.sort_by_key(OpenTransaction::key);
             Ok(open)
         })

@@ -114,9 +114,10 @@ fn check_apart(paths: &[PathBuf], given: &Given, report: &mut Report) {
     let mut sorted: Vec<_> = paths.iter().map(|path| absolute(path)).collect();
     sorted.sort();
     if let Some([outer, inner]) = sorted.windows(2).find(|it| it[1].starts_with(&it[0])) {
-        let why = match outer == inner {
-            true => format!("{} is given twice", inner.display()),
-            false => format!("{} lies inside {}", inner.display(), outer.display()),
+        let why = if outer == inner {
+            format!("{} is given twice", inner.display())
+        } else {
+            format!("{} lies inside {}", inner.display(), outer.display())
         };
         report.problem(&given.origin, why);
     }

@@ -620,9 +620,10 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
 /// The size of one journal. Its records stay in memory too, so the default follows the memory.
 fn journal_bytes(given: Option<&str>, memory_per_dir: u64) -> Result<u64, String> {
     let bytes = given.map_or(Ok((memory_per_dir / 4).min(256 << 20)), parse_bytes)?;
-    match bytes == 0 || (64 << 10..=1 << 30).contains(&bytes) {
-        true => Ok(bytes.next_multiple_of(ringlog_storage::BLOCK_BYTES)),
-        false => Err(format!("expected 0, or 64K to 1G, found {bytes} bytes")),
+    if bytes == 0 || (64 << 10..=1 << 30).contains(&bytes) {
+        Ok(bytes.next_multiple_of(ringlog_storage::BLOCK_BYTES))
+    } else {
+        Err(format!("expected 0, or 64K to 1G, found {bytes} bytes"))
     }
 }
 

@@ -141,7 +141,9 @@ fn choose(
         (None, Some(setting), _) => Entries::parse(setting, None, report),
         (None, None, Some(implied)) => {
             let mut entries = Entries::parse(implied, None, &mut Report::default());
-            entries.iter_mut().flat_map(|it| &mut it.items).for_each(|it| it.address.host.clear());
+            for it in entries.iter_mut().flat_map(|it| &mut it.items) {
+                it.address.host.clear();
+            }
             entries
         }
         (None, None, None) => {

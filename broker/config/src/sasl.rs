@@ -213,9 +213,12 @@ pub(crate) fn login_module(
     let (place, found) = match sources.setting(&full_name(listener, mechanism, "sasl.jaas.config"))
     {
         Some(given) => {
-            let module = LoginModule::parse(&given.value).and_then(|it| match it.class == class {
-                true => Ok(Some(it)),
-                false => Err(format!("for {mechanism}, Ringlog has only the module {class}")),
+            let module = LoginModule::parse(&given.value).and_then(|it| {
+                if it.class == class {
+                    Ok(Some(it))
+                } else {
+                    Err(format!("for {mechanism}, Ringlog has only the module {class}"))
+                }
             });
             (given.origin.place, module)
         }

@@ -222,9 +222,10 @@ fn saturated_shards(survey: &Survey) -> Vec<String> {
     let warning = |Snapshot { shard, busy_percent, saturated_by, .. }: &Snapshot| {
         let named = |(name, records): &(String, i64)| format!("{name} ({records} records/s)");
         let busiest: Vec<_> = saturated_by.as_ref()?.iter().map(named).collect();
-        let cause = match busiest.is_empty() {
-            true => "Its partitions get no records, so its connections keep it busy.".into(),
-            false => format!("Its busiest partitions are {}.", busiest.join(", ")),
+        let cause = if busiest.is_empty() {
+            "Its partitions get no records, so its connections keep it busy.".into()
+        } else {
+            format!("Its busiest partitions are {}.", busiest.join(", "))
         };
         Some(format!(
             "Shard {shard} is {busy_percent} % busy, while another shard is {lowest} % busy. \
@@ -308,7 +309,9 @@ fn offline_replicas(survey: &Survey) -> Vec<String> {
 fn damaged_objects(survey: &Survey) -> Vec<String> {
     let keys = survey.snapshots.iter().flat_map(|shard| &shard.damaged_objects);
     let mut damaged = PartitionList::default();
-    BTreeSet::from_iter(keys).into_iter().for_each(|key| damaged.push(key));
+    for key in BTreeSet::from_iter(keys) {
+        damaged.push(key);
+    }
     let text = format!(
         "Objects in the bucket are missing or damaged (at least {}: {damaged}). Readers who \
          need their records get CORRUPT_MESSAGE. Put the objects back if the bucket keeps old \
@@ -320,7 +323,9 @@ fn damaged_objects(survey: &Survey) -> Vec<String> {
 
 fn damaged_replicas(survey: &Survey) -> Vec<String> {
     let mut damaged = PartitionList::default();
-    survey.snapshots.iter().flat_map(|shard| &shard.unrepaired).for_each(|it| damaged.push(it));
+    for it in survey.snapshots.iter().flat_map(|shard| &shard.unrepaired) {
+        damaged.push(it);
+    }
     let text = format!(
         "Replicas have damaged records that could not be repaired from another replica ({} in all: \
          {damaged}). Start the other replicas' brokers, and the repair is tried again. If the log \
@@ -332,7 +337,9 @@ fn damaged_replicas(survey: &Survey) -> Vec<String> {
 
 fn outdated_leaders(survey: &Survey) -> Vec<String> {
     let mut logs = PartitionList::default();
-    survey.snapshots.iter().flat_map(|shard| &shard.outdated_leaders).for_each(|it| logs.push(it));
+    for it in survey.snapshots.iter().flat_map(|shard| &shard.outdated_leaders) {
+        logs.push(it);
+    }
     let text = format!(
         "Logs take no writes, because they are ahead of the metadata's leader epochs ({} in all: \
          {logs}). The metadata may be an older copy. Restore the newer one, or restart the broker \
@@ -486,7 +493,9 @@ fn partitions_under_min_isr(survey: &Survey) -> Vec<String> {
 
 fn hanging_transactions(survey: &Survey) -> Vec<String> {
     let mut held = PartitionList::default();
-    survey.snapshots.iter().flat_map(|it| &it.hanging_transactions).for_each(|it| held.push(it));
+    for it in survey.snapshots.iter().flat_map(|it| &it.hanging_transactions) {
+        held.push(it);
+    }
     let text = format!(
         "Transactions stay open and cannot be settled yet, so read_committed consumers stand still \
          ({} in all: {held}). Check that all partitions of __transaction_state take writes.",

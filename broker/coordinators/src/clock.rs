@@ -53,28 +53,38 @@ impl Clock {
     pub fn stamp_groups(self, output: &mut group::Output) {
         for record in &mut output.records {
             let (past, future) = times_of_group(record);
-            past.into_iter().chain(future).for_each(|time_ms| self.to_wall(time_ms));
+            for time_ms in past.into_iter().chain(future) {
+                self.to_wall(time_ms);
+            }
         }
     }
 
     /// Converts the timestamps of a replayed group record to the steady clock.
     pub fn read_group(self, record: &mut GroupRecord) {
         let (past, future) = times_of_group(record);
-        past.into_iter().for_each(|time_ms| self.of_past(time_ms));
-        future.into_iter().for_each(|time_ms| self.of_wall(time_ms));
+        if let Some(time_ms) = past {
+            self.of_past(time_ms);
+        }
+        if let Some(time_ms) = future {
+            self.of_wall(time_ms);
+        }
     }
 
     /// Converts the timestamps in a leader's questions to the steady clock.
     pub fn read_questions(self, event: &mut txn::Event) {
         if let txn::Event::Inquire { questions, .. } = event {
-            questions.iter_mut().for_each(|it| self.of_wall(&mut it.timestamp));
+            for it in questions.iter_mut() {
+                self.of_wall(&mut it.timestamp);
+            }
         }
     }
 
     /// Converts the timestamps of outgoing transaction records to wall-clock time.
     pub fn stamp_transactions(self, output: &mut txn::Output) {
         for record in &mut output.records {
-            times_of_transaction(record).into_iter().flatten().for_each(|at| self.to_wall(at));
+            for at in times_of_transaction(record).into_iter().flatten() {
+                self.to_wall(at);
+            }
         }
         for command in &mut output.commands {
             if let txn::Command::Reply { response: txn::Response::Describe(described), .. } =
@@ -87,7 +97,9 @@ impl Clock {
 
     /// Converts the timestamps of a replayed transaction record to the steady clock.
     pub fn read_transaction(self, record: &mut TransactionRecord) {
-        times_of_transaction(record).into_iter().flatten().for_each(|at| self.of_past(at));
+        for at in times_of_transaction(record).into_iter().flatten() {
+            self.of_past(at);
+        }
     }
 }
 
@@ -142,11 +154,13 @@ mod tests {
             let mut none = -1;
             let mut now = clock.now_ms;
             let mut later = clock.now_ms + 5;
-            [&mut none, &mut now, &mut later]
-                .into_iter()
-                .for_each(|time_ms| clock.to_wall(time_ms));
+            for time_ms in [&mut none, &mut now, &mut later] {
+                clock.to_wall(time_ms);
+            }
             assert_eq!((none, now, later), (-1, NOW_MS, NOW_MS + 5));
-            [&mut none, &mut now].into_iter().for_each(|time_ms| clock.of_past(time_ms));
+            for time_ms in [&mut none, &mut now] {
+                clock.of_past(time_ms);
+            }
             assert_eq!((none, now), (-1, clock.now_ms));
             clock.of_wall(&mut later);
             assert_eq!(later, clock.now_ms + 5);

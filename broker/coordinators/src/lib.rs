@@ -131,9 +131,10 @@ struct JavaHash(i32);
 impl Write for JavaHash {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let add = |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
-        self.0 = match text.is_ascii() {
-            true => text.bytes().map(u16::from).fold(self.0, add),
-            false => text.encode_utf16().fold(self.0, add),
+        self.0 = if text.is_ascii() {
+            text.bytes().map(u16::from).fold(self.0, add)
+        } else {
+            text.encode_utf16().fold(self.0, add)
         };
         Ok(())
     }

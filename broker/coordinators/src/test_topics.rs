@@ -32,7 +32,9 @@ impl Topics {
     /// Topics with these names and partition counts, and with the ids 1, 2 and so on.
     pub fn of(counts: &[(&str, i32)]) -> Topics {
         let mut topics = Topics::default();
-        counts.iter().for_each(|(name, count)| topics.create(name, *count));
+        for (name, count) in counts {
+            topics.create(name, *count);
+        }
         topics
     }
 

@@ -274,7 +274,9 @@ impl Image {
         changed.topics.entry(topic.id).or_default();
         let key = (RESOURCE_TOPIC, topic.name.to_string());
         if let Some(configs) = self.configs.get(&key).cloned() {
-            configs.iter().for_each(|(name, value)| self.count_topic_config(name, value, -1));
+            for (name, value) in configs.iter() {
+                self.count_topic_config(name, value, -1);
+            }
             self.configs.remove(&key);
             changed.configs.insert(key);
         }
@@ -329,8 +331,12 @@ impl Image {
             self.indexes.configured_group_count -= groups;
         }
         if kind == RESOURCE_TOPIC {
-            old.iter().for_each(|old| self.count_topic_config(name, old, -1));
-            value.iter().for_each(|new| self.count_topic_config(name, new, 1));
+            for old in &old {
+                self.count_topic_config(name, old, -1);
+            }
+            for new in &value {
+                self.count_topic_config(name, new, 1);
+            }
         }
     }
 

@@ -56,9 +56,10 @@ pub fn route(sources: ConfigSources<'_>, group_id: &str, index: i32) -> Route {
         return blocked(&format!("does not begin with {} ({PREFIX})", of_broker(PREFIX)));
     }
     let Some(topic) = sources.image.topic_named(name) else {
-        return match is_true(of_broker(AUTO_CREATE)) {
-            true => Route::Create(new_topic(name)),
-            false => blocked(&format!("does not exist: create it with {ENABLE}=true")),
+        return if is_true(of_broker(AUTO_CREATE)) {
+            Route::Create(new_topic(name))
+        } else {
+            blocked(&format!("does not exist: create it with {ENABLE}=true"))
         };
     };
     if !sources.image.topic_config(name, ENABLE).is_some_and(is_true) {

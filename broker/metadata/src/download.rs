@@ -74,9 +74,10 @@ impl Download {
             ));
         }
         self.bytes.extend(&part.unaligned_records);
-        Ok(match (self.bytes.len() as i64) < part.size {
-            true => Progress::More(self),
-            false => Progress::Whole(self.id, self.bytes),
+        Ok(if (self.bytes.len() as i64) < part.size {
+            Progress::More(self)
+        } else {
+            Progress::Whole(self.id, self.bytes)
         })
     }
 }

@@ -129,7 +129,9 @@ impl Placement {
         for indexes in by_role.into_values() {
             let (old, new): (Vec<_>, Vec<_>) = indexes.into_iter().partition(|it| is_final[*it]);
             let mut alike = vec![0usize; shards];
-            old.into_iter().for_each(|index| alike[owners[index]] += 1);
+            for index in old {
+                alike[owners[index]] += 1;
+            }
             for index in new {
                 let rank = |&it: &usize| (alike[it], of_topic[it], saturated[it], replicas[it]);
                 let shard = (0..shards).min_by_key(rank).expect("there is a shard");
@@ -163,7 +165,9 @@ mod tests {
     /// The difference between the fullest and the emptiest shard.
     fn imbalance(shards: usize, owners: impl Iterator<Item = usize>) -> usize {
         let mut counts = vec![0; shards];
-        owners.for_each(|shard| counts[shard] += 1);
+        for shard in owners {
+            counts[shard] += 1;
+        }
         counts.iter().max().unwrap() - counts.iter().min().unwrap()
     }
 

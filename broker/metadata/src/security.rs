@@ -27,7 +27,9 @@ impl SecurityImage {
         let mut image = SecurityImage::default();
         let users =
             records.iter().filter(|it| matches!(it, MetadataRecord::UserScramCredential(_)));
-        users.for_each(|record| image.apply(record));
+        for record in users {
+            image.apply(record);
+        }
         image
     }
 
@@ -81,9 +83,6 @@ impl SecurityImage {
             RemoveDelegationToken(token) => (Key::Token(token.token_id.clone()), true),
             _ => unreachable!("the image applies all other records itself"),
         };
-        match removes {
-            true => self.0.remove(&key),
-            false => self.0.insert(key, record.clone()),
-        }
+        if removes { self.0.remove(&key) } else { self.0.insert(key, record.clone()) }
     }
 }

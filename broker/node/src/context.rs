@@ -358,9 +358,10 @@ impl<'a> Context<'a> {
         {
             return &mut hosted.counts;
         }
-        match self.world.topics.with_id(topic).is_some() {
-            true => self.counters.apart.entry(topic).or_default(),
-            false => &mut self.counters.gone,
+        if self.world.topics.with_id(topic).is_some() {
+            self.counters.apart.entry(topic).or_default()
+        } else {
+            &mut self.counters.gone
         }
     }
 }

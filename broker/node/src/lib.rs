@@ -238,7 +238,9 @@ impl Service for NodeShard {
                 parts.disk.journals.open(cx, dir, name, file);
             }
             Publisher::start(cx);
-            logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
+            for log in logs {
+                parts.lifecycle.adopt(cx, log);
+            }
             if cx.world.shard == 0 {
                 parts.checkpoints.begin(cx, ends);
             }
@@ -273,9 +275,12 @@ impl Service for NodeShard {
     }
 
     fn landed(&mut self, core: &mut ShardCore, conn: ConnId, landing: Landing) {
-        self.run(core, |cx, clients, parts| match parts.peers.owns(conn) {
-            true => parts.peers.landed(cx, conn, landing),
-            false => clients.landed(cx, parts, conn, landing),
+        self.run(core, |cx, clients, parts| {
+            if parts.peers.owns(conn) {
+                parts.peers.landed(cx, conn, landing)
+            } else {
+                clients.landed(cx, parts, conn, landing)
+            }
         });
     }
 
@@ -370,7 +375,9 @@ impl Service for NodeShard {
             tier::downloads::start(cx);
             parts.peers.poll(cx);
             parts.producers.evict_producers(cx);
-            parts.disk.spaces.iter_mut().for_each(|space| space.poll(cx));
+            for space in &mut parts.disk.spaces {
+                space.poll(cx);
+            }
         });
         let cx = &mut self.common.context(core);
         self.diagnosis.poll(cx, &mut self.clients, &mut self.parts);

@@ -736,7 +736,9 @@ impl Parts {
         upkeep::tick(cx);
         self.replication.links.tick(cx);
         self.replication.repairs.tick(cx);
-        self.disk.spaces.iter_mut().for_each(|space| space.tick(cx));
+        for space in &mut self.disk.spaces {
+            space.tick(cx);
+        }
         self.disk.pulse.tick(cx);
         self.disk.usage.tick(cx);
         self.tier.upkeep.poll(cx);

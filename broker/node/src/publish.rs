@@ -85,7 +85,9 @@ impl Publisher {
             }
             cx.shared.connections.reconfigure(cx.world.config_sources());
             cx.shared.config.tls.reconfigure(&delta.new, cx.shared.config.node_id);
-            no_effect::warnings(delta).iter().for_each(|line| tracing::warn!("{line}"));
+            for line in &no_effect::warnings(delta) {
+                tracing::warn!("{line}");
+            }
             self.change_log.write(delta, cx.world.config_sources());
             record_elections(delta, cx.core.wall_ms(), &cx.shared.status);
             cx.shared.status.lock().has_acls_with_hosts =
@@ -117,11 +119,15 @@ impl Publisher {
         let dirs = &cx.shared.dirs.open;
         let is_settled =
             |dir: &usize| lifecycle.is_settled(*dir) && !checkpoints.names_deleted(*dir);
-        self.lagging.extract_if(.., is_settled).for_each(|dir| dirs[dir].set_lagging(false));
+        for dir in self.lagging.extract_if(.., is_settled) {
+            dirs[dir].set_lagging(false);
+        }
         let unsettled = (0..dirs.len()).filter(|dir| !is_settled(dir));
         if self.is_applying && unsettled.clone().all(|dir| dirs[dir].is_down()) {
             let new = unsettled.filter(|dir| self.lagging.insert(*dir));
-            new.for_each(|dir| dirs[dir].set_lagging(true));
+            for dir in new {
+                dirs[dir].set_lagging(true);
+            }
             self.is_applying = false;
             cx.shared.cluster.post(MembershipMessage::DeltaApplied);
         }

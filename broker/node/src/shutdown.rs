@@ -34,7 +34,9 @@ impl Shutdown {
         parts.fetches.stop(cx);
         parts.shares.requests.end_fetches(cx);
         parts.coordinators.unload_all(cx);
-        clients.connections().for_each(|conn| cx.core.pause(conn));
+        for conn in clients.connections() {
+            cx.core.pause(conn);
+        }
         for slot in cx.logs.keys().collect::<Vec<_>>() {
             cx.logs.touch(slot);
         }

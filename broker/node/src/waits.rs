@@ -179,9 +179,10 @@ impl<C: Copy + PartialEq> Line<C> {
         let (client, _) = self.turns.pop_front()?;
         let own = self.by_client.get_mut(&client).expect("a client with a turn waits");
         let conn = own.pop_front();
-        match own.is_empty() {
-            true => drop(self.by_client.remove(&client)),
-            false => self.turns.push_back((client, now)),
+        if own.is_empty() {
+            drop(self.by_client.remove(&client));
+        } else {
+            self.turns.push_back((client, now));
         }
         conn
     }
@@ -249,7 +250,9 @@ mod tests {
         let client =
             |name| Client { principal: Rc::new(Principal::user(name)), address: [0; 4].into() };
         let mut line = Line::default();
-        (1..=3).for_each(|conn| line.push(now, client("greedy"), conn));
+        for conn in 1..=3 {
+            line.push(now, client("greedy"), conn);
+        }
         line.push(now, client("modest"), 4);
         line.push(now, client("gone"), 5);
         line.remove(&client("gone"), 5);

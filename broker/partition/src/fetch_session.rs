@@ -380,7 +380,9 @@ impl Sessions {
             && self.make_room(now_ms, session.owner, session.bytes)
             && self.free_slot(now_ms, session.owner, session.count())
         {
-            (0..session.entries.len() as u32).for_each(|place| session.activate(place));
+            for place in 0..session.entries.len() as u32 {
+                session.activate(place);
+            }
             self.insert(session);
         }
     }
@@ -473,7 +475,9 @@ impl Sessions {
     pub fn activate_all(&mut self) {
         for key in self.by_id.values() {
             let Some(session) = self.table.get_mut(*key) else { continue };
-            (0..session.entries.len() as u32).for_each(|place| session.activate(place));
+            for place in 0..session.entries.len() as u32 {
+                session.activate(place);
+            }
         }
     }
 

@@ -521,9 +521,10 @@ impl<M: Memory> Partition<M> {
 
     fn check_producer_epoch(&self, producer_id: i64, producer_epoch: i16) -> Result<(), ErrorCode> {
         let known = self.log.producers().get(producer_id);
-        match known.is_some_and(|known| known.epoch > producer_epoch) {
-            true => Err(ErrorCode::InvalidProducerEpoch),
-            false => Ok(()),
+        if known.is_some_and(|known| known.epoch > producer_epoch) {
+            Err(ErrorCode::InvalidProducerEpoch)
+        } else {
+            Ok(())
         }
     }
 

@@ -550,7 +550,9 @@ mod tests {
     fn at(base: i64, timestamps: &[i64], zeros: usize) -> Vec<u8> {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         let value = vec![0; zeros];
-        timestamps.iter().for_each(|at| builder.push(*at, Some(b"k"), Some(&value), &[]));
+        for at in timestamps {
+            builder.push(*at, Some(b"k"), Some(&value), &[]);
+        }
         let bytes = builder.finish();
         let (batch, _) = Batch::parse(&bytes).expect("a good batch");
         let base = if base == 0 { batch.header().base_timestamp } else { base };

@@ -72,9 +72,10 @@ impl Avro {
 }
 
 fn full_name(name: &str, namespace: &str) -> String {
-    match name.contains('.') || namespace.is_empty() {
-        true => name.trim_start_matches('.').into(),
-        false => format!("{namespace}.{name}"),
+    if name.contains('.') || namespace.is_empty() {
+        name.trim_start_matches('.').into()
+    } else {
+        format!("{namespace}.{name}")
     }
 }
 

@@ -36,9 +36,10 @@ struct Bounded(Vec<u8>);
 
 impl Write for Bounded {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self.0.len() + bytes.len() <= BYTES_MAX {
-            true => self.0.write(bytes),
-            false => Err(io::Error::other("it has more than 4 MiB as JSON")),
+        if self.0.len() + bytes.len() <= BYTES_MAX {
+            self.0.write(bytes)
+        } else {
+            Err(io::Error::other("it has more than 4 MiB as JSON"))
         }
     }
 
@@ -55,9 +56,10 @@ struct Shallow {
 impl Shallow {
     fn open<W: ?Sized + Write>(&mut self, out: &mut W, bracket: &[u8]) -> io::Result<()> {
         self.depth += 1;
-        match self.depth <= DEPTH_MAX {
-            true => out.write_all(bracket),
-            false => Err(io::Error::other(format!("it is nested more than {DEPTH_MAX} deep"))),
+        if self.depth <= DEPTH_MAX {
+            out.write_all(bracket)
+        } else {
+            Err(io::Error::other(format!("it is nested more than {DEPTH_MAX} deep")))
         }
     }
 

@@ -190,9 +190,10 @@ impl Fetch<'_> {
     fn get(&mut self, path: &str) -> Result<Registered, Failure> {
         let found = self.request(path)?;
         // Every declaration in Protobuf's language has a space, and Base64 has none.
-        match found.schema_type.as_deref() == Some("PROTOBUF") && found.schema.contains(' ') {
-            true => self.request(&format!("{path}?format=serialized")),
-            false => Ok(found),
+        if found.schema_type.as_deref() == Some("PROTOBUF") && found.schema.contains(' ') {
+            self.request(&format!("{path}?format=serialized"))
+        } else {
+            Ok(found)
         }
     }
 

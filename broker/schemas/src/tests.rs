@@ -191,7 +191,9 @@ fn unknown_ids_and_a_registry_that_is_down_cause_few_requests() {
     let (registry, requests) = registry([]);
     refuses(decode(&registry, 7, &[]), "schema 7 is unknown to the registry");
     let began = ringlog_client::now();
-    (0..1000).for_each(|id| refuses(decode(&registry, id, &[]), "unknown"));
+    for id in 0..1000 {
+        refuses(decode(&registry, id, &[]), "unknown");
+    }
     let periods = 2 + began.elapsed().as_secs() as usize / 10;
     assert!(requests.load(Ordering::Relaxed) <= 20 * periods);
 

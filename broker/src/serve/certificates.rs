@@ -49,7 +49,9 @@ impl Watcher {
                 status.lock().tls = tls.listeners().iter().map(|it| status_of(it)).collect();
                 if now >= warns_at {
                     warns_at = now + DAY_SECONDS;
-                    certificate_warnings(&tls, now).iter().for_each(|it| tracing::warn!("{it}"));
+                    for it in &certificate_warnings(&tls, now) {
+                        tracing::warn!("{it}");
+                    }
                 }
                 if stopped.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
                     return;
@@ -81,7 +83,9 @@ impl Watcher {
 
 fn refresh(tls: &Tls, refreshing: &Mutex<()>) {
     let _alone = refreshing.lock();
-    tls.listeners().iter().for_each(|listener| listener.refresh());
+    for listener in tls.listeners() {
+        listener.refresh();
+    }
 }
 
 fn status_of(listener: &ListenerTls) -> TlsStatus {

@@ -173,9 +173,10 @@ impl Founding {
         starting: &Starting,
         may_block: bool,
     ) -> Result<Option<Contents>, String> {
-        let verdict = match may_block {
-            true => self.verdicts.recv().map_err(|_| TryRecvError::Disconnected),
-            false => self.verdicts.try_recv(),
+        let verdict = if may_block {
+            self.verdicts.recv().map_err(|_| TryRecvError::Disconnected)
+        } else {
+            self.verdicts.try_recv()
         };
         let (cluster_id, voters) = match verdict {
             Err(TryRecvError::Empty) => return Ok(None),

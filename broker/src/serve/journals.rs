@@ -310,9 +310,12 @@ pub(super) fn create(data: &DataDir, config: &Config) -> Vec<(Name, File)> {
     let of_shard = |shard| Kind::ALL.map(|kind| Name { shard, salt, kind });
     let mut names: Vec<_> = (0..config.shards).flat_map(of_shard).collect();
     names.retain(|name| name.kind == Kind::Flushed || config.io != Io::Direct);
-    let open = |name: &Name| match name.kind == Kind::Cached || config.io == Io::Buffered {
-        true => data.open_buffered(name.path(), OpenMode::Write),
-        false => data.open_direct(name.path(), OpenMode::Write),
+    let open = |name: &Name| {
+        if name.kind == Kind::Cached || config.io == Io::Buffered {
+            data.open_buffered(name.path(), OpenMode::Write)
+        } else {
+            data.open_direct(name.path(), OpenMode::Write)
+        }
     };
     let create = || -> Result<_, Box<dyn Error>> {
         journal::create(&mut BlockingDisk(data.clone()), &names)?;

@@ -93,9 +93,10 @@ impl FurtherDirs {
             }
         }
         for further in std::mem::take(&mut dirs.usable) {
-            match further.root.is_none() && dirs.is_missing(further.data.root()) {
-                true => dirs.note_absent(further.data.root(), NOT_MOUNTED),
-                false => dirs.usable.push(further),
+            if further.root.is_none() && dirs.is_missing(further.data.root()) {
+                dirs.note_absent(further.data.root(), NOT_MOUNTED)
+            } else {
+                dirs.usable.push(further)
             }
         }
         dirs.check_given_up(config)?;
@@ -266,9 +267,12 @@ impl FurtherDirs {
 
     /// The ids of the usable log directories, in the order of `log.dirs`.
     pub fn ids(&self, config: &Config, first: Uuid) -> Vec<Uuid> {
-        let id = |(disk, path): (usize, &std::path::PathBuf)| match *path == config.data_dir {
-            true => Some(first),
-            false => self.usable.iter().find(|it| it.disk == disk).map(|it| it.id),
+        let id = |(disk, path): (usize, &std::path::PathBuf)| {
+            if *path == config.data_dir {
+                Some(first)
+            } else {
+                self.usable.iter().find(|it| it.disk == disk).map(|it| it.id)
+            }
         };
         config.log_dirs.iter().enumerate().filter_map(id).collect()
     }

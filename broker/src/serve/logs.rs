@@ -150,7 +150,9 @@ pub(super) fn open(
         dirs.homes().request(of, dir);
     }
     let mut logs: Vec<Vec<_>> = (0..config.shards).map(|_| Vec::new()).collect();
-    opened.into_iter().chain(homeless).for_each(|log| logs[shard_of(log.of)].push(log));
+    for log in opened.into_iter().chain(homeless) {
+        logs[shard_of(log.of)].push(log);
+    }
     Ok(Opened { dirs, logs, ends, is_intact })
 }
 

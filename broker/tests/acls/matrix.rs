@@ -29,9 +29,10 @@ const LISTENERS: [ListenerKind; 2] = [ListenerKind::Broker, ListenerKind::Contro
 pub fn summary(response: &impl Message) -> String {
     let errors = BTreeSet::from_iter(response.errors());
     let is_refused = errors.iter().any(|code| code.name().ends_with("AUTHORIZATION_FAILED"));
-    let mut words: Vec<String> = match is_refused {
-        true => errors.iter().map(|code| code.name().into()).collect(),
-        false => vec!["no refusal".into()],
+    let mut words: Vec<String> = if is_refused {
+        errors.iter().map(|code| code.name().into()).collect()
+    } else {
+        vec!["no refusal".into()]
     };
     let mut shown = BTreeSet::new();
     collect("", &response.describe(), &mut shown);

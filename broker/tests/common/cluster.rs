@@ -51,7 +51,9 @@ impl Cluster {
 
     pub fn of_three() -> Cluster {
         let mut cluster = Cluster::new();
-        (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
+        for id in 1..=3 {
+            cluster.start(id, &[1, 2, 3]);
+        }
         cluster.await_healthy(3);
         cluster
     }

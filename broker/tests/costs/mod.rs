@@ -93,7 +93,7 @@ fn a_client_of_a_big_cluster_is_answered() {
         Field::Length(it) => *it = 10_000,
         Field::Text(it) => {
             *it = format!("topic-{number}");
-            number = number + 1;
+            number += 1;
         }
         field => node.fill(path, field),
     });
@@ -122,8 +122,12 @@ fn costly_requests_that_arrive_together_are_all_answered() {
     let request = repeating(&node, &api::offset_fetch::API, "partition_indexes", 50_000);
     let (begin, end) = request.split_at(request.len() - 1);
     let mut clients: Vec<Client> = (0..20).map(|_| node.process.client()).collect();
-    clients.iter_mut().for_each(|it| it.stream.write_all(begin).unwrap());
-    clients.iter_mut().for_each(|it| it.stream.write_all(end).unwrap());
+    for it in &mut clients {
+        it.stream.write_all(begin).unwrap();
+    }
+    for it in &mut clients {
+        it.stream.write_all(end).unwrap();
+    }
     assert!(clients.iter_mut().all(|it| it.frame().is_some()), "none of them is refused");
 }
 
@@ -189,7 +193,7 @@ fn one_group_leaves_memory_to_the_others() {
             (_, Field::Length(it)) => *it = topics,
             (_, Field::Text(it)) => {
                 *it = format!("{number:0240}");
-                number = number + 1;
+                number += 1;
             }
             (_, field) => node.fill(path, field),
         })

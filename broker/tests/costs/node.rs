@@ -52,9 +52,10 @@ impl Node {
         }
         let process = Launch { flags: flags.leak(), ..Launch::default() }.start();
         let shard = find_shard(&process);
-        let topic = match has_rights {
-            true => process.client().create("t", 50),
-            false => Topic { name: "t".into(), id: Uuid([7; 16]) },
+        let topic = if has_rights {
+            process.client().create("t", 50)
+        } else {
+            Topic { name: "t".into(), id: Uuid([7; 16]) }
         };
         let start_bytes = process.task().number("status", "RssFile:").unwrap() << 10;
         let batch = records::batch(&[b"value"]);

@@ -169,9 +169,10 @@ impl Sweep {
         for (serial, (row, case)) in all.enumerate().step_by(self.step) {
             for length in case.lengths().into_iter().filter(|it| *it <= self.length_max) {
                 let frame = case.frame(&node, row, length, serial);
-                let mut client = match row.is_served_by(ListenerKind::Broker) {
-                    true => node.process.client(),
-                    false => Client::connect(node.controller),
+                let mut client = if row.is_served_by(ListenerKind::Broker) {
+                    node.process.client()
+                } else {
+                    Client::connect(node.controller)
                 };
                 let (turn, response) = node.longest_turn(|| exchange(&mut client, &frame));
                 let peak = node.peak_bytes();

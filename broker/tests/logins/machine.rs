@@ -431,7 +431,7 @@ fn random_frames_admit_nobody_who_has_not_shown_a_secret() {
                     let has_secret = has(b"alice-secret") || has(valid.as_bytes());
                     assert!(who.name == "alice" && has_secret && !has_ended, "RINGLOG_SEED={seed}");
                     is_in = true;
-                    logins = logins + 1;
+                    logins += 1;
                 }
                 has_ended |= step.closes;
             }

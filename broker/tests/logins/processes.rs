@@ -49,7 +49,9 @@ fn clients_that_hold_much_memory_are_closed_and_users_are_served() {
     let _clients = floods.map(|(address, count, line)| {
         let mut clients: Vec<_> = (0..count).map(|_| Client::connect(address)).collect();
         // The node may close a connection before all is written.
-        clients.iter_mut().for_each(|it| drop(it.stream.write_all(&unfinished)));
+        for it in &mut clients {
+            let _ = it.stream.write_all(&unfinished);
+        }
         eventually(line, || node.lines_with(line).pop());
         clients
     });
@@ -132,7 +134,9 @@ fn the_users_of_nodes_can_be_deleted_only_after_a_rotation() {
     const REFUSAL: &str = "Nodes log in to each other as this user";
     const OLD: [&str; 2] = ["broker", "controller"];
     let mut cluster = Cluster::new();
-    (1..=3).for_each(|id| start_as(&mut cluster, id, OLD[0], OLD[1]));
+    for id in 1..=3 {
+        start_as(&mut cluster, id, OLD[0], OLD[1]);
+    }
     cluster.await_healthy(3);
     let cli = cluster.cli(1);
     cli.out("topic create --topic t --partitions 1 --config min.insync.replicas=3");
@@ -160,13 +164,21 @@ fn the_users_of_nodes_can_be_deleted_only_after_a_rotation() {
             break;
         }
     }
-    OLD.iter().for_each(|name| cli.fails(&format!("user delete {name}"), 7, REFUSAL));
+    for name in &OLD {
+        cli.fails(&format!("user delete {name}"), 7, REFUSAL);
+    }
     start_as(&mut cluster, 3, "next", "next");
     cluster.await_healthy(3);
-    OLD.iter().for_each(|name| drop(cli.out(&format!("user delete {name}"))));
+    for name in &OLD {
+        cli.out(&format!("user delete {name}"));
+    }
 
-    (1..=3).for_each(|id| cluster.kill(id));
-    (1..=3).for_each(|id| start_as(&mut cluster, id, "next", "next"));
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
+    for id in 1..=3 {
+        start_as(&mut cluster, id, "next", "next");
+    }
     cluster.await_healthy(3);
     cli.feed("produce --topic t", b"replicated\n");
 }

@@ -36,7 +36,9 @@ fn half_requests_at_the_controller_do_not_hold_up_the_large_requests_of_brokers(
         let mut half = vec![0; 1 << 20];
         half[..4].copy_from_slice(&(2u32 << 20).to_be_bytes());
         let streams: Vec<_> = (0..128).map(|_| connect(&story, active)).collect();
-        streams.iter().for_each(|it| it.send(half.clone()));
+        for it in &streams {
+            it.send(half.clone());
+        }
         sim::sleep(seconds(1)).await;
 
         let topic_names = (0..500).map(|number| format!("{number:0200}")).collect();
@@ -65,9 +67,13 @@ fn whole_requests_beyond_the_controllers_budget_are_all_answered() {
         };
         let frame = encode_request(&api_versions::API, 3, 1, None, |out| request.write(3, out));
         let streams: Vec<_> = (0..400).map(|_| connect(&story, 1)).collect();
-        streams.iter().for_each(|it| it.send(frame[..29_000].to_vec()));
+        for it in &streams {
+            it.send(frame[..29_000].to_vec());
+        }
         sim::sleep(seconds(1)).await;
-        streams.iter().for_each(|it| it.send([&frame[29_000..], &frame, &frame].concat()));
+        for it in &streams {
+            it.send([&frame[29_000..], &frame, &frame].concat());
+        }
         sim::sleep(seconds(3)).await;
         for stream in streams {
             let bytes = stream.receive(Duration::ZERO).await.unwrap();

@@ -48,7 +48,9 @@ pub fn tell_with(
         }
         let it = Story { cluster: Nodes::of(nodes) };
         it.cluster.nodes.iter().for_each(prepare);
-        (1..=3).for_each(|id| it.start(id));
+        for id in 1..=3 {
+            it.start(id);
+        }
         it.cluster.heal().await;
         assert_eq!(it.create("t", 3, -1).await.replication_factor, 3);
         it.write_everywhere(1).await;
@@ -176,7 +178,9 @@ fn a_cluster_with_80_ms_between_its_nodes_fails_over_too() {
 fn stalled_disks_fence_nobody_and_cause_no_election() {
     tell(Duration::ZERO, async |story| {
         let controller = story.controller(1).await;
-        story.cluster.nodes.iter().for_each(|node| node.machine.stall_disk(seconds(15)));
+        for node in &story.cluster.nodes {
+            node.machine.stall_disk(seconds(15));
+        }
         // This request makes all controllers wait for their disks.
         let mut client = story.client();
         client.send(0, &create_topics::API, 7, &requests::create_topic("u", 1, 3, []));

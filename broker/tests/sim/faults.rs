@@ -144,9 +144,10 @@ async fn run_without(node: &Node, disk: usize, span: Duration) {
     node.start().await;
     node.broker.lacks_disk.set(false);
     sim::sleep(span).await;
-    match node.is_up() && sim::random().percent(50) {
-        true => node.stop().await,
-        false => node.crash(Crash::Kill),
+    if node.is_up() && sim::random().percent(50) {
+        node.stop().await;
+    } else {
+        node.crash(Crash::Kill);
     }
     node.broker.machine.disk(disk).set_mounted(true);
     // This entry allows reads to fail, but does not allow any data loss.

@@ -100,12 +100,16 @@ fn simulate(scenario: &Scenario, seed: u64) -> Trace {
 async fn exercise_nodes(has_queue: bool, disks: usize) {
     let count = if sim::random().percent(5) { sim::random().range(2..4) } else { 1 };
     let nodes: Vec<_> = (0..count).map(|_| Rc::new(Node::draw(has_queue, disks))).collect();
-    nodes.iter().for_each(|node| sim::spawn(exercise(node.clone())));
+    for node in &nodes {
+        sim::spawn(exercise(node.clone()));
+    }
     // Every task holds a reference to its node, so this waits for all tasks to end.
     while nodes.iter().any(|node| Rc::strong_count(node) > 1) {
         sim::sleep(Duration::from_secs(1)).await;
     }
-    nodes.iter().for_each(|node| invariants::check(&node.history.borrow()));
+    for node in &nodes {
+        invariants::check(&node.history.borrow());
+    }
 }
 
 async fn exercise(node: Rc<Node>) {

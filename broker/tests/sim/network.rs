@@ -214,8 +214,12 @@ fn writes_go_on_within_half_a_second_of_the_kill_of_a_node_with_a_name() {
 #[test]
 fn nodes_use_the_last_known_addresses_while_lookups_fail() {
     tell(async |story| {
-        (1..=3).for_each(|id| sim::set_name(&format!("node-{id}"), None));
-        story.cluster.nodes.iter().for_each(|node| node.machine.reset_connections(100));
+        for id in 1..=3 {
+            sim::set_name(&format!("node-{id}"), None);
+        }
+        for node in &story.cluster.nodes {
+            node.machine.reset_connections(100);
+        }
         sim::sleep(seconds(10)).await;
         assert!(story.write_everywhere(1).await < seconds(1));
         assert_no_leader_has_moved(&story).await;

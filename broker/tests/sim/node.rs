@@ -114,10 +114,7 @@ impl Node {
         broker.start(deadline).await;
         while broker.is_up() && !broker.with_server(Server::has_served) {
             assert!(sim::elapsed() < deadline, "liveness: a start does not end");
-            match broker.machine.is_running() {
-                true => sim::sleep(POLL).await,
-                false => broker.stop().await,
-            }
+            if broker.machine.is_running() { sim::sleep(POLL).await } else { broker.stop().await }
         }
         self.had_errors_at_start.set(broker.had_disk_errors());
         self.record_end();

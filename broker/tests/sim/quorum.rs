@@ -247,7 +247,9 @@ pub async fn inject(cluster: &Rc<Nodes>, kinds: &[u64], until: Duration) {
     while cluster.history.borrow().running_clients > 0 || Rc::strong_count(&running) > 1 {
         sim::sleep(POLL).await;
     }
-    cluster.nodes.iter().for_each(|node| node.machine.cancel_crash());
+    for node in &cluster.nodes {
+        node.machine.cancel_crash();
+    }
 }
 
 /// Injects a fault, and returns when it is over. `running` has a reference for each such fault.

@@ -114,9 +114,10 @@ pub struct Selection {
 }
 
 fn principal(text: &str) -> Result<String, String> {
-    match text.contains(':') {
-        true => Ok(text.into()),
-        false => Err(format!("a principal has a type. Write User:{text}")),
+    if text.contains(':') {
+        Ok(text.into())
+    } else {
+        Err(format!("a principal has a type. Write User:{text}"))
     }
 }
 

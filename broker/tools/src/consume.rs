@@ -101,7 +101,9 @@ impl Printer<'_> {
                 self.gaps += 1;
             }
             None => {
-                self.decoder.iter().for_each(|decoder| decoder.decode(&mut message));
+                for decoder in &self.decoder {
+                    decoder.decode(&mut message);
+                }
                 self.failure = self.write(&message).err();
                 self.left -= 1;
             }
@@ -144,9 +146,10 @@ impl Printer<'_> {
     fn write_headers(&mut self, message: &Message) -> io::Result<()> {
         for (place, header) in message.headers.iter().enumerate() {
             let comma = if place > 0 { "," } else { "" };
-            match self.is_terminal {
-                true => write!(self.out, "{comma}{}=", printable(&header.name))?,
-                false => write!(self.out, "{comma}{}=", header.name)?,
+            if self.is_terminal {
+                write!(self.out, "{comma}{}=", printable(&header.name))?;
+            } else {
+                write!(self.out, "{comma}{}=", header.name)?;
             }
             self.write_payload(&header.value)?;
         }

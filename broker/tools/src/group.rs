@@ -134,9 +134,10 @@ pub fn run(args: &GroupArgs, out: &mut String) -> Result<()> {
         GroupCommand::Reset(reset_args) => reset(admin, reset_args, args.json, out)?,
         GroupCommand::Delete { group } => each(group, |name| {
             admin.delete_group(name)?;
-            *out += &match args.json {
-                true => json_line(&json!({"name": name, "is_deleted": true})),
-                false => format!("deleted group {}\n", printable(name)),
+            *out += &if args.json {
+                json_line(&json!({"name": name, "is_deleted": true}))
+            } else {
+                format!("deleted group {}\n", printable(name))
             };
             Ok(())
         })?,
@@ -207,9 +208,10 @@ fn description(group: &Group) -> String {
     head.extend((!is_share).then_some("MEMBER"));
     add(&head, group.partitions.iter().map(partition).collect());
     let mut head = vec!["MEMBER", "CLIENT ID", "INSTANCE ID", "HOST"];
-    match group.is_streams() {
-        true => head.extend(["ACTIVE", "STANDBY", "WARM-UP"]),
-        false => head.push("PARTITIONS"),
+    if group.is_streams() {
+        head.extend(["ACTIVE", "STANDBY", "WARM-UP"]);
+    } else {
+        head.push("PARTITIONS");
     }
     add(&head, group.members.iter().map(member).collect());
     text

@@ -58,9 +58,10 @@ fn is_control(character: char) -> bool {
 fn escape_controls(text: &str, escape: impl Fn(char) -> String) -> String {
     let mut safe = String::with_capacity(text.len());
     for character in text.chars() {
-        match is_control(character) {
-            true => safe += &escape(character),
-            false => safe.push(character),
+        if is_control(character) {
+            safe += &escape(character);
+        } else {
+            safe.push(character)
         }
     }
     safe

@@ -198,9 +198,12 @@ pub fn alter(
     out: &mut String,
 ) -> Result<(), Error> {
     let whose = in_words(entity);
-    let line = |op: &OpData| match op.remove {
-        true => format!("removed {} from {whose}\n", op.key),
-        false => format!("set {}={} for {whose}\n", op.key, op.value),
+    let line = |op: &OpData| {
+        if op.remove {
+            format!("removed {} from {whose}\n", op.key)
+        } else {
+            format!("set {}={} for {whose}\n", op.key, op.value)
+        }
     };
     let done: String = ops.iter().map(line).collect();
     let parts = entity.parts().map(|(kind, name)| EntityData {

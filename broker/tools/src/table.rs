@@ -24,10 +24,8 @@ pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
         let mut values = cells[1..].iter().filter(|cell| *cell != "-").peekable();
         let is_numeric = values.peek().is_some() && values.all(|cell| is_number(cell));
         for (line, cell) in lines.iter_mut().zip(&cells) {
-            *line += &match is_numeric {
-                true => format!("{cell:>width$}  "),
-                false => format!("{cell:<width$}  "),
-            };
+            *line +=
+                &if is_numeric { format!("{cell:>width$}  ") } else { format!("{cell:<width$}  ") };
         }
     }
     lines.iter().map(|line| format!("{}\n", line.trim_end())).collect()

@@ -139,9 +139,8 @@ pub struct AlterArgs {
 /// What is wrong, and what to do where that is known.
 pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
     let admin = &mut args.connect.admin()?;
-    let mut tell = |text: String, object: Value| match args.json {
-        true => out.push_str(&json_line(&object)),
-        false => out.push_str(&text),
+    let mut tell = |text: String, object: Value| {
+        if args.json { out.push_str(&json_line(&object)) } else { out.push_str(&text) }
     };
     match &args.command {
         TopicCommand::Create(args) => create(admin, args, &mut tell),
@@ -285,9 +284,10 @@ fn describe(
         _ => {}
     }
     tell(text, json!(topics));
-    match only_unhealthy && !unhealthy.is_empty() {
-        true => Err(format!("some partitions are not healthy: {counts}").into()),
-        false => Ok(()),
+    if only_unhealthy && !unhealthy.is_empty() {
+        Err(format!("some partitions are not healthy: {counts}").into())
+    } else {
+        Ok(())
     }
 }
 
@@ -318,9 +318,10 @@ fn description(topic: &Topic, whole: &TopicSummary) -> String {
         row
     };
     let mut head = vec!["PARTITION", "LEADER", "REPLICAS", "IN SYNC", "START", "END"];
-    match topic.is_tiered {
-        true => head.extend(["IN BUCKET", "ON DISK", "DISK SIZE", "HEALTH"]),
-        false => head.extend(["SIZE", "HEALTH"]),
+    if topic.is_tiered {
+        head.extend(["IN BUCKET", "ON DISK", "DISK SIZE", "HEALTH"]);
+    } else {
+        head.extend(["SIZE", "HEALTH"]);
     }
     let table = table::render(&head, &topic.partitions.iter().map(row).collect::<Vec<_>>());
     let mut problems = BTreeMap::<&String, Vec<i32>>::new();

@@ -55,9 +55,10 @@ pub fn run(args: &TransactionArgs, out: &mut String) -> Result<()> {
             let mut open = admin.open_transactions(topic.as_deref())?;
             open.retain(|it| it.is_hanging == Some(true) || !hanging);
             *out += &if *json { json_line(&open) } else { list(&open) };
-            match *hanging && !open.is_empty() {
-                true => Err("some transactions hang, and cannot be settled yet".into()),
-                false => Ok(()),
+            if *hanging && !open.is_empty() {
+                Err("some transactions hang, and cannot be settled yet".into())
+            } else {
+                Ok(())
             }
         }
         TransactionCommand::Abort { topic, partition, start_offset } => {

@@ -76,7 +76,9 @@ impl Reader {
                 Ok(parsed) => parsed,
                 Err(BatchError::Truncated { .. }) => break,
                 Err(error) => {
-                    checks.into_iter().for_each(|checks| self.corrupt(checks, &error));
+                    if let Some(checks) = checks {
+                        self.corrupt(checks, &error);
+                    }
                     return Err(error);
                 }
             };

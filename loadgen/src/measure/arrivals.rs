@@ -126,7 +126,9 @@ impl Partition {
         while self.unread.len() > batches
             && let Some((_, batch)) = self.unread.pop_first()
         {
-            (0..batch.groups_missing).for_each(|_| meter.waited(now, &batch.due));
+            for _ in 0..batch.groups_missing {
+                meter.waited(now, &batch.due);
+            }
             self.given_up += batch.groups_missing as u64 * batch.due.count();
         }
     }

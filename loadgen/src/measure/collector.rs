@@ -59,7 +59,9 @@ impl<'a> Collector<'a> {
                 (false, _) => vec![("fetch", &second.fetch)],
             };
             if let (Some(log), Ok(number)) = (&mut self.log, u64::try_from(number)) {
-                meters.iter().for_each(|(tag, meter)| log.write(tag, number, &meter.latencies));
+                for (tag, meter) in &meters {
+                    log.write(tag, number, &meter.latencies);
+                }
             }
             if let Some(live) = self.live.as_mut().filter(|_| slowest < i64::MAX) {
                 live.show(number, &meters, second.errors);

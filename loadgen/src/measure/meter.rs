@@ -90,7 +90,9 @@ impl Meter {
             self.latencies.record_n(now.saturating_sub(due), count).expect("the histogram grows");
         };
         record(due.first, due.at_once);
-        due.later.iter().for_each(|due| record(*due, 1));
+        for due in &due.later {
+            record(*due, 1);
+        }
     }
 
     fn add(&mut self, other: &Meter) {

@@ -27,9 +27,10 @@ impl Report {
     ) -> Report {
         let options = shared.options;
         let Collector { measured, warm_up, .. } = seen;
-        let (meter, before, seconds) = match options.has_producers() {
-            true => (&measured.produce, &warm_up.produce, counts.produced_after - options.warmup),
-            false => (&measured.fetch, &warm_up.fetch, counts.seconds),
+        let (meter, before, seconds) = if options.has_producers() {
+            (&measured.produce, &warm_up.produce, counts.produced_after - options.warmup)
+        } else {
+            (&measured.fetch, &warm_up.fetch, counts.seconds)
         };
         let rate = options.producing.rate;
         let elapsed = options.warmup + counts.seconds;

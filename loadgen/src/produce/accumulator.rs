@@ -213,7 +213,7 @@ impl Accumulator {
                         own.next_sequence.wrapping_add(batch.due.count() as i32) & i32::MAX;
                     self.unsettled += 1;
                 }
-                own.in_flight = own.in_flight + 1;
+                own.in_flight += 1;
                 own.sent_to = broker;
                 messages += batch.due.count();
                 request.push(batch);
@@ -234,7 +234,7 @@ impl Accumulator {
     /// Takes back a batch that has to be sent again.
     pub fn failed(&mut self, now: Nanos, batch: Batch) {
         let own = &mut self.partitions[batch.partition];
-        own.in_flight = own.in_flight - 1;
+        own.in_flight -= 1;
         own.retry_at = Some(now + RETRY_PAUSE);
         own.waiting.insert(own.waiting.partition_point(|it| it.first < batch.first), batch);
         self.route_at = self.route_at.min(now + RETRY_PAUSE);
@@ -247,7 +247,9 @@ impl Accumulator {
 
     /// Lets the sequence numbers begin at 0, for a new epoch. No batch may be unsettled.
     pub fn begin_epoch(&mut self) {
-        self.partitions.iter_mut().for_each(|partition| partition.next_sequence = 0);
+        for partition in &mut self.partitions {
+            partition.next_sequence = 0;
+        }
     }
 
     /// When the oldest waiting batch was begun.
@@ -301,7 +303,9 @@ mod tests {
     fn a_new_leader_gets_the_failed_batches_first_and_only_when_none_is_in_flight() {
         let mut waiting = Accumulator::new(LIMITS, &[7]);
         waiting.partitions[0].next_sequence = i32::MAX - 2;
-        (0..3).for_each(|_| waiting.append_full(0, 0, 0));
+        for _ in 0..3 {
+            waiting.append_full(0, 0, 0);
+        }
         let sent = [(); 2].map(|()| drain(&mut waiting, 0, 7).remove(0));
         for batch in sent {
             waiting.route(RETRY_PAUSE, &[8]);

@@ -61,7 +61,9 @@ impl Template {
         values: impl Iterator<Item = Vec<u8>>,
     ) -> Self {
         let mut builder = BatchBuilder::new(options);
-        values.for_each(|value| builder.push(0, key, Some(&value), &[]));
+        for value in values {
+            builder.push(0, key, Some(&value), &[]);
+        }
         let bytes = builder.finish();
         let (batch, _) = Batch::parse(&bytes).expect("the batch was just built");
         let place = |part: Option<&[u8]>| {

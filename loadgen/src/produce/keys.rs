@@ -189,7 +189,9 @@ mod tests {
             let zipf = Zipf::new(count, exponent);
             let mut random = Rng::with_seed(1);
             let mut seen = vec![0_usize; count as usize];
-            (0..DRAWS).for_each(|_| seen[zipf.draw(&mut random) as usize - 1] += 1);
+            for _ in 0..DRAWS {
+                seen[zipf.draw(&mut random) as usize - 1] += 1;
+            }
             let sum: f64 = (1..=count).map(|k| (k as f64).powf(-exponent)).sum();
             for k in [1_usize, 2, 5, 100] {
                 let Some(&found) = seen.get(k - 1) else { continue };

@@ -145,9 +145,10 @@ impl Source {
 
     /// How many events are due before `time`.
     fn due_before(&self, time: Nanos) -> u64 {
-        match self.interval > 0.0 {
-            true => self.end.min((time as f64 / self.interval - self.phase).ceil() as u64),
-            false => self.next,
+        if self.interval > 0.0 {
+            self.end.min((time as f64 / self.interval - self.phase).ceil() as u64)
+        } else {
+            self.next
         }
     }
 
@@ -259,7 +260,9 @@ mod tests {
                 for (source, to) in &mut producers {
                     source.admit(now, to, &mut meter);
                     while to.destinations[0].due_at <= now {
-                        to.drain(now, 0, |_| true).iter().for_each(|it| to.acknowledged(it));
+                        for it in &to.drain(now, 0, |_| true) {
+                            to.acknowledged(it);
+                        }
                         requests[(now / MILLISECOND) as usize] += 1;
                     }
                 }

@@ -65,7 +65,9 @@ impl Verdict {
         self.acknowledged += other.acknowledged;
         self.acknowledged_missing += other.acknowledged_missing;
         self.streams += other.streams;
-        other.offenders.into_iter().for_each(|offender| self.offender(|| offender));
+        for offender in other.offenders {
+            self.offender(|| offender);
+        }
     }
 
     /// Adds the description of a problem, unless there are `OFFENDERS_MAX` already.

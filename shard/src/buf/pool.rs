@@ -178,7 +178,9 @@ impl Pool {
         empty.sort_unstable();
         let pages = empty.chunk_by(|left, right| left / 2 == right / 2).filter(|it| it.len() == 2);
         for page in pages.rev().take(bytes_max / LARGE_PAGE_BYTES) {
-            page.iter().for_each(|at| unregister(*at as usize));
+            for at in page.iter() {
+                unregister(*at as usize);
+            }
             // SAFETY: an empty megabyte has no piece, and the ring holds a piece for each of its
             // operations.
             unsafe { self.shared.region.release(page[0] as usize * CHUNK_BYTES_MAX) };

@@ -129,7 +129,9 @@ fn pieces_dropped_elsewhere_return() {
             threads.push(std::thread::spawn(move || drop(slice)));
             drop(chunk);
         }
-        threads.into_iter().for_each(|thread| thread.join().unwrap());
+        for thread in threads {
+            thread.join().unwrap();
+        }
         assert_eq!(pool.used_bytes(), 0);
     }
 }

@@ -300,7 +300,9 @@ impl Disk {
         self.flushes += 1;
         self.count_change()?;
         if self.inject(&[DiskFault::Flush]).is_err() {
-            self.volume.files.iter_mut().for_each(|file| file.fail_flush(&mut self.random));
+            for file in self.volume.files.iter_mut() {
+                file.fail_flush(&mut self.random);
+            }
             self.has_lost_writes = true;
         }
         self.volume.files.iter_mut().for_each(FileNode::flush);

@@ -84,7 +84,9 @@ impl Machine {
     /// typical time that a shard with work waits for its turn.
     pub fn set_speed(self, disk_latency: Duration, turn_latency: Duration) {
         self.change(|state| {
-            state.disks.iter_mut().for_each(|it| it.latency = disk_latency.as_micros() as Micros);
+            for it in state.disks.iter_mut() {
+                it.latency = disk_latency.as_micros() as Micros;
+            }
             state.turn_latency = turn_latency.as_micros() as Micros;
         });
     }
@@ -115,7 +117,9 @@ impl Machine {
         CURRENT.set(outer);
         self.change(|State { disks, .. }| {
             disks[0].planned_crash.set(planned_crash);
-            disks.iter_mut().zip(faults).for_each(|(disk, fault)| disk.fault = fault);
+            for (disk, fault) in disks.iter_mut().zip(faults) {
+                disk.fault = fault;
+            }
         });
         result
     }
@@ -135,14 +139,16 @@ impl Machine {
                 world.close(socket, how == Crash::PowerLoss);
             }
             let state = &mut world.machines[self.0];
-            state.process = state.process + 1;
+            state.process += 1;
             state.jobs = 0;
             let mut shards: Vec<_> =
                 state.shards.drain(..).filter_map(|index| world.shards[index].take()).collect();
             for (_, op) in shards.iter_mut().flat_map(|it| std::mem::take(&mut it.file_ops)) {
                 op.abandon(&mut state.disks);
             }
-            state.disks.iter_mut().for_each(|disk| disk.crash(how));
+            for disk in state.disks.iter_mut() {
+                disk.crash(how);
+            }
             shards
         });
         // Shards own sockets, so they must be dropped while the world is not borrowed.
@@ -168,7 +174,9 @@ impl Machine {
     pub(super) fn crash_if_due(self) -> bool {
         let due = with(|world| {
             let disks = &world.machines[self.0].disks;
-            disks.iter().for_each(|disk| world.trace.add(disk.trace.hash));
+            for disk in disks.iter() {
+                world.trace.add(disk.trace.hash);
+            }
             disks[0].crashed()
         });
         due.inspect(|how| self.crash(*how)).is_some()

@@ -225,7 +225,9 @@ impl Helper {
             let result = (!mailbox.is_stopped()).then(job);
             execute_at(ends, move || {
                 with(|world| world.machine(current()).jobs -= 1);
-                result.into_iter().for_each(|message| mailbox.post(message));
+                if let Some(message) = result {
+                    mailbox.post(message);
+                }
             });
         });
     }

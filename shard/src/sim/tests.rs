@@ -86,7 +86,9 @@ impl Service for Relay {
     }
 
     fn closed(&mut self, core: &mut Core<()>, _: ConnId, _: CloseReason) {
-        self.ends.iter().for_each(|conn| core.close(*conn));
+        for conn in self.ends.iter() {
+            core.close(*conn);
+        }
     }
 
     fn start(&mut self, _: &mut Core<()>) {}

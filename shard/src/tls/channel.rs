@@ -90,7 +90,9 @@ impl Channel {
         }
         while !bytes.is_empty() {
             let header_rest = self.header.iter_mut().skip(self.record_bytes);
-            header_rest.zip(bytes).for_each(|(to, from)| *to = *from);
+            for (to, from) in header_rest.zip(bytes) {
+                *to = *from;
+            }
             // With half a header, the length is stale, but all of `bytes` is taken anyway.
             let length = u16::from_be_bytes([self.header[3], self.header[4]]);
             let size = HEADER_BYTES + usize::from(length);

@@ -38,9 +38,10 @@ fn utf16(password: &str) -> Vec<u8> {
 pub(super) fn read<'a>(file: &'a [u8], password: &str) -> Result<Entries<'a>, &'static str> {
     let (content, checksum) = file.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(MALFORMED)?;
     let entries = Reader(content).entries().ok_or(MALFORMED)?;
-    match password.is_empty() || sha1(&[&utf16(password), PHRASE, content]) == checksum {
-        true => Ok(entries),
-        false => Err("the store's password is wrong, or the file is damaged"),
+    if password.is_empty() || sha1(&[&utf16(password), PHRASE, content]) == checksum {
+        Ok(entries)
+    } else {
+        Err("the store's password is wrong, or the file is damaged")
     }
 }
 

@@ -223,9 +223,10 @@ fn cipher_suites(list: &str) -> Result<Vec<SupportedCipherSuite>, String> {
             None => return Err(format!("{name:?} is unknown. Ringlog has {}", supported())),
         }
     }
-    match suites.is_empty() {
-        true => Err(format!("Ringlog has none of these. It has {}", supported())),
-        false => Ok(suites),
+    if suites.is_empty() {
+        Err(format!("Ringlog has none of these. It has {}", supported()))
+    } else {
+        Ok(suites)
     }
 }
 

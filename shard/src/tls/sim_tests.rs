@@ -60,7 +60,9 @@ impl Service for Side {
         if let Role::Client(tls, to) = &self.role {
             let conn = core.connect(*to).unwrap();
             core.start_tls(conn, tls, "node");
-            pattern().chunks(30_001).for_each(|bytes| core.send(conn, bytes));
+            for bytes in pattern().chunks(30_001) {
+                core.send(conn, bytes);
+            }
             assert_eq!(core.queued_bytes(conn), TOTAL_BYTES);
         }
     }
@@ -108,7 +110,9 @@ impl Service for Side {
     }
 
     fn timer(&mut self, core: &mut Core<()>) {
-        self.paused.take().into_iter().for_each(|conn| core.resume(conn));
+        if let Some(conn) = self.paused.take() {
+            core.resume(conn);
+        }
     }
 
     fn turn_end(&mut self, core: &mut Core<()>) {

@@ -203,7 +203,9 @@ fn an_incomplete_record_is_counted_wherever_it_is_cut() {
     for step in 1..records.len() {
         let mut channel = Channel::new(server.connection().unwrap().into(), None);
         channel.stage = channel::Stage::Established;
-        records.chunks(step).for_each(|bytes| channel.note_received(bytes));
+        for bytes in records.chunks(step) {
+            channel.note_received(bytes);
+        }
         assert_eq!(channel.held_bytes(), 7, "{step}");
     }
 }

@@ -134,7 +134,9 @@ impl BufferGroup {
             spares: (ids..all).collect(),
             tail: 0,
         };
-        (0..count).for_each(|index| made.offer(index));
+        for index in 0..count {
+            made.offer(index);
+        }
         made.publish();
         Ok(made)
     }

@@ -240,7 +240,7 @@ impl Cleaner {
         self.buffer.drain(..used);
         self.filter.trim();
         if self.position == size {
-            self.segment = self.segment + 1;
+            self.segment += 1;
             self.position = 0;
         }
         Ok(())

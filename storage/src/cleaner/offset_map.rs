@@ -84,7 +84,9 @@ mod tests {
     #[test]
     fn memory_follows_the_keys_and_not_the_updates() {
         let mut map = OffsetMap::new(128 << 20, 0.9, &[1; 16]);
-        (0..10_000).for_each(|offset| map.insert(&[(offset % 100) as u8], offset));
+        for offset in 0..10_000 {
+            map.insert(&[(offset % 100) as u8], offset);
+        }
         assert!(map.slots.len() <= 100 * 2 * GROWTH);
         assert_eq!((map.get(&[7]), map.get(&[100])), (Some(9907), None));
     }

@@ -63,7 +63,9 @@ impl<M: Memory> Log<M> {
     /// pieces, and what is demanded. Otherwise it writes everything at once.
     pub fn write_behind(&mut self, is_behind: bool) {
         let writers = self.segments.iter_mut().rev().map_while(|it| it.writer.as_mut());
-        writers.for_each(|writer| writer.is_behind = is_behind);
+        for writer in writers {
+            writer.is_behind = is_behind;
+        }
     }
 
     /// Whether nobody waits for the next ops, because they only write what a journal has.
@@ -97,9 +99,10 @@ impl<M: Memory> Log<M> {
             let Segment { file, base_offset, size, .. } = self.segments[index];
             let end = BatchAt { offset: self.segment_end(index), position: size };
             let writer = self.writer_mut(index);
-            let (from, end) = match is_failed {
-                true => (writer.stored(kind), writer.journaled[kind as usize]),
-                false => (writer.protected(kind), end),
+            let (from, end) = if is_failed {
+                (writer.stored(kind), writer.journaled[kind as usize])
+            } else {
+                (writer.protected(kind), end)
             };
             if from < end.position && writer.is_created {
                 if kind == Kind::Flushed {
@@ -189,7 +192,9 @@ impl<M: Memory> Log<M> {
         }
         let writers = self.segments.iter_mut().filter_map(|it| it.writer.as_mut());
         // The offsets stay, because they say what the log has promised.
-        writers.flat_map(|writer| &mut writer.journaled).for_each(|end| end.position = 0);
+        for end in writers.flat_map(|writer| &mut writer.journaled) {
+            end.position = 0;
+        }
     }
 
     /// The segments that have a writer, newest first.

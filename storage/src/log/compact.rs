@@ -143,9 +143,10 @@ impl<M: Memory> Log<M> {
         let cleaned = Segment {
             size: swap.size,
             indexes: Indexes::OnDisk,
-            aborted: match swap.has_aborted {
-                true => AbortedIndex::OnDisk,
-                false => AbortedIndex::Loaded(Vec::new()),
+            aborted: if swap.has_aborted {
+                AbortedIndex::OnDisk
+            } else {
+                AbortedIndex::Loaded(Vec::new())
             },
             max_timestamp: swap.max_timestamp,
             first_timestamp: swap.first_timestamp,

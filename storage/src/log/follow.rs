@@ -101,9 +101,10 @@ impl<M: Memory> Log<M> {
     /// remove the epoch that the leader lacks, so the log restarts empty.
     pub fn truncation_for(&self, diverging: EpochEnd) -> Truncation {
         let offset = self.truncation_offset(diverging);
-        match self.epochs.epoch_for_offset(offset - 1) > Some(diverging.epoch) {
-            true => Truncation::RestartAt(offset),
-            false => Truncation::To(offset),
+        if self.epochs.epoch_for_offset(offset - 1) > Some(diverging.epoch) {
+            Truncation::RestartAt(offset)
+        } else {
+            Truncation::To(offset)
         }
     }
 

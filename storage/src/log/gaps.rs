@@ -92,9 +92,10 @@ impl Refill {
     /// A file cannot be written.
     pub fn write(&self, disk: &mut impl Disk) -> Result<(), DiskError> {
         let path = |suffix| self.dir.join(file_name(self.base_offset, suffix));
-        match self.aborted.is_empty() {
-            true => remove_if_there(disk, &path("txnindex"))?,
-            false => disk.replace(&path("txnindex"), &encode_index(&self.aborted))?,
+        if self.aborted.is_empty() {
+            remove_if_there(disk, &path("txnindex"))?;
+        } else {
+            disk.replace(&path("txnindex"), &encode_index(&self.aborted))?;
         }
         disk.replace(&path("index"), &self.indexes.offset.encode())?;
         disk.replace(&path("timeindex"), &self.indexes.time.encode())?;
@@ -166,7 +167,7 @@ impl<M: Memory> Log<M> {
                     last_stable_offset: 0,
                 });
             }
-            size = size + header.size();
+            size += header.size();
             left.start = header.next_offset();
         }
         indexes.close();
@@ -189,9 +190,10 @@ impl<M: Memory> Log<M> {
         let segment = Segment {
             size,
             indexes: Indexes::OnDisk,
-            aborted: match refill.aborted.is_empty() {
-                true => AbortedIndex::Loaded(Vec::new()),
-                false => AbortedIndex::OnDisk,
+            aborted: if refill.aborted.is_empty() {
+                AbortedIndex::Loaded(Vec::new())
+            } else {
+                AbortedIndex::OnDisk
             },
             max_timestamp: refill.indexes.max_timestamp(),
             first_timestamp: refill.first_timestamp,
@@ -201,9 +203,10 @@ impl<M: Memory> Log<M> {
             writer: None,
             ..Segment::empty(self.new_file(), refill.base_offset, self.config.segment_index_bytes)
         };
-        match refill.replaces {
-            true => self.segments[index] = segment,
-            false => self.segments.insert(index + 1, segment),
+        if refill.replaces {
+            self.segments[index] = segment;
+        } else {
+            self.segments.insert(index + 1, segment)
         }
     }
 }

@@ -417,9 +417,10 @@ impl<M: Memory> Log<M> {
             log.write_aborted(disk, &outcome.aborted_changed)?;
             log.write_base_snapshots(disk, outcome.base_snapshots)?;
             log.write_rebuilt_indexes(disk, &report, is_checkpointed)?;
-            match is_checkpointed {
-                true => log.write_checkpoint(disk, outcome.epochs_changed)?,
-                false => log.postpone_checkpoint(report.snapshot, outcome.epochs_changed),
+            if is_checkpointed {
+                log.write_checkpoint(disk, outcome.epochs_changed)?
+            } else {
+                log.postpone_checkpoint(report.snapshot, outcome.epochs_changed)
             }
         }
         log.sort_snapshots(disk, &outcome.snapshots, is_checkpointed)?;

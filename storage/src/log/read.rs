@@ -270,7 +270,7 @@ impl<M: Memory> Log<M> {
             match look(raw, at) {
                 Found::Batch(header) | Found::Part(header) if header.last_offset() < from => {
                     skipped = Some((at, header, lowest));
-                    at = at + header.size();
+                    at += header.size();
                     lowest = header.next_offset();
                 }
                 Found::Batch(header) | Found::Part(header) => break Ok(header),

@@ -103,7 +103,7 @@ impl SegmentCheck {
             && at + header.size() <= usable
             && damage(&bytes, at, self.offset()..self.offsets.end).is_none()
         {
-            at = at + header.size();
+            at += header.size();
             self.next_offset = Some(header.next_offset());
         }
         self.position += at as u64;
@@ -166,7 +166,7 @@ impl SegmentCheck {
             if damage(copy, end, next_offset..self.offsets.end).is_some() {
                 return None;
             }
-            end = end + header.size();
+            end += header.size();
             next_offset = header.next_offset();
             let successor = base_offset_at(copy, end).unwrap_or(next_offset);
             let position = self.position + end as u64;

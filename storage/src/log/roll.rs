@@ -45,9 +45,10 @@ impl<M: Memory> Log<M> {
 
     /// `segment.ms`, or `max.compaction.lag.ms` if that is less: only closed segments are cleaned.
     fn segment_ms(&self) -> i64 {
-        match self.config.cleanup.compact {
-            true => self.config.segment_ms.min(self.config.compaction.lag_ms_max),
-            false => self.config.segment_ms,
+        if self.config.cleanup.compact {
+            self.config.segment_ms.min(self.config.compaction.lag_ms_max)
+        } else {
+            self.config.segment_ms
         }
     }
 

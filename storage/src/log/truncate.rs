@@ -224,9 +224,10 @@ impl<M: Memory> Log<M> {
         let mut end = segment.base_offset;
         let mut cut = None;
         let scanned = Scanner::new(disk).scan(&path, from, |header, at, _| {
-            match header.last_offset() < offset {
-                true => end = header.next_offset(),
-                false => cut = cut.or(Some(at)),
+            if header.last_offset() < offset {
+                end = header.next_offset();
+            } else {
+                cut = cut.or(Some(at));
             }
         });
         let ended = at(&path, scanned)?;

@@ -114,7 +114,9 @@ fn a_new_epoch_begins_at_zero_and_fences_the_old() {
 /// Runs `LOOKS_MIN` expiry passes, two producers per call. Returns how many producers expired.
 fn expired(table: &mut ProducerTable, now_ms: i64) -> usize {
     let before = table.count();
-    (0..LOOKS_MIN).for_each(|_| while !table.expire(now_ms, 1000, 2) {});
+    for _ in 0..LOOKS_MIN {
+        while !table.expire(now_ms, 1000, 2) {}
+    }
     before - table.count()
 }
 

@@ -29,9 +29,10 @@ impl TransactionEnd {
     /// The marker as a batch of one record. The log stamps its offset and leader epoch.
     pub fn to_batch(&self) -> Vec<u8> {
         let marker = EndTxnMarker { version: 0, coordinator_epoch: self.coordinator_epoch };
-        let record = match self.committed {
-            true => ControlRecord::Commit(marker),
-            false => ControlRecord::Abort(marker),
+        let record = if self.committed {
+            ControlRecord::Commit(marker)
+        } else {
+            ControlRecord::Abort(marker)
         };
         let mut value = Vec::new();
         record.encode_value(&mut value);

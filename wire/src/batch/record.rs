@@ -244,7 +244,7 @@ impl<'a> Walk<'a> {
             };
             tally.add(index, &facts);
             rest = after;
-            index = index + 1;
+            index += 1;
         }
         Walk { rest, index, count, tally }
     }

@@ -101,11 +101,11 @@ fn heads<'a, const N: usize>(
             }
             let skipped = skip.min(rest.len());
             rest = &rest[skipped..];
-            skip = skip - skipped;
+            skip -= skipped;
             let taken = (N - have).min(rest.len());
             head[have..have + taken].copy_from_slice(&rest[..taken]);
             rest = &rest[taken..];
-            have = have + taken;
+            have += taken;
         }
         skip = size(&head).saturating_sub(N);
         Some(head)
@@ -123,7 +123,9 @@ mod tests {
         let batch = |base_offset, count| {
             let options = BatchOptions { base_offset, ..BatchOptions::default() };
             let mut builder = BatchBuilder::new(options);
-            (0..count).for_each(|_| builder.push(1, None, Some(b"value"), &[]));
+            for _ in 0..count {
+                builder.push(1, None, Some(b"value"), &[]);
+            }
             builder.finish()
         };
         let bytes = [batch(5, 3), batch(8, 1), batch(90, 10)].concat();

@@ -141,7 +141,9 @@ fn describe_producers_agrees() {
     check::<DescribeProducersRequest, theirs::DescribeProducersRequest>(0);
     check_with::<DescribeProducersResponse, theirs::DescribeProducersResponse>(0, |it| {
         let partitions = it.topics.iter_mut().flat_map(|it| &mut it.partitions);
-        partitions.flat_map(|it| &mut it.active_producers).for_each(|it| it.hanging = -1);
+        for it in partitions.flat_map(|it| &mut it.active_producers) {
+            it.hanging = -1;
+        }
     });
 }
 

@@ -59,7 +59,9 @@ impl Tree {
     pub fn leave_out(&mut self, names: &[&str], other: &Tree) {
         match (self, other) {
             (Tree::List(items), Tree::List(others)) => {
-                items.iter_mut().zip(others).for_each(|(item, it)| item.leave_out(names, it));
+                for (item, it) in items.iter_mut().zip(others) {
+                    item.leave_out(names, it);
+                }
             }
             (Tree::Fields(fields), Tree::Fields(others)) => {
                 fields

@@ -174,8 +174,12 @@ impl ListenerTls {
         state.fingerprint = fingerprint;
         state.refusal = loaded.as_ref().err().cloned();
         if let Ok(Loaded { material, server, client }) = loaded {
-            self.server.iter().zip(&server).for_each(|(old, new)| old.replace(new));
-            self.client.iter().zip(&client).for_each(|(old, new)| old.replace(new));
+            for (old, new) in self.server.iter().zip(&server) {
+                old.replace(new);
+            }
+            for (old, new) in self.client.iter().zip(&client) {
+                old.replace(new);
+            }
             state.material = Arc::new(material);
         }
     }

@@ -44,7 +44,9 @@ impl Tls {
 
     /// Calls [`ListenerTls::reconfigure`] for all listeners.
     pub fn reconfigure(&self, image: &Image, node_id: i32) {
-        self.0.iter().for_each(|listener| listener.reconfigure(image, node_id));
+        for listener in &self.0 {
+            listener.reconfigure(image, node_id);
+        }
     }
 
     /// Checks that every listener could use `dynamic` as the node's dynamic settings. This blocks.

@@ -70,7 +70,9 @@ impl Sample {
             let [before, after] =
                 [old.traffic, new.traffic].map(|it| [it.messages_in, it.bytes_in, it.bytes_out]);
             let rates = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]) as f64 / seconds);
-            sample.rates.iter_mut().zip(rates).for_each(|(sum, rate)| *sum += rate);
+            for (sum, rate) in sample.rates.iter_mut().zip(rates) {
+                *sum += rate;
+            }
             for (kind, sums) in sample.latencies.iter_mut().enumerate() {
                 let counts = old.latencies[kind].counts().iter().zip(new.latencies[kind].counts());
                 for (sum, (before, after)) in sums.iter_mut().zip(counts) {
@@ -158,7 +160,9 @@ mod tests {
         old.latencies[0].record(Duration::from_secs(9));
         let mut new = old.clone();
         new.traffic.messages_in += 50;
-        (0..100).for_each(|_| new.latencies[0].record(Duration::from_micros(1000)));
+        for _ in 0..100 {
+            new.latencies[0].record(Duration::from_micros(1000));
+        }
         let mut history = History::default();
         let [old, new] = [old, new].map(|it| vec![it; 2]);
         for at_ms in 0..2 * SAMPLES_MAX as i64 {

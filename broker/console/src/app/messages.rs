@@ -156,10 +156,7 @@ impl<'a> Scan<'a> {
 
     /// Without a filter, only the messages of the final page are decoded, so they keep their bytes.
     fn kept_form(&self, message: Message) -> Message {
-        match self.decoder.is_some() && self.filter.is_none() {
-            true => message,
-            false => preview(message),
-        }
+        if self.decoder.is_some() && self.filter.is_none() { message } else { preview(message) }
     }
 
     fn into_page(mut self) -> Vec<Message> {

@@ -194,7 +194,9 @@ impl Console {
             }
             ("login", true) => self.log_in(request, peer).await,
             ("logout", true) => {
-                user.iter().for_each(|user| self.end_session(user));
+                for user in &user {
+                    self.end_session(user);
+                }
                 Ok(self.with_cookie(self.describe_session(access, None, None), "; Max-Age=0"))
             }
             _ => {
@@ -275,7 +277,9 @@ impl Console {
 
     fn end_session(&self, user: &User) {
         self.change_sessions(|sessions, _| sessions.end(user));
-        self.clients.iter().for_each(|clients| clients.close(user));
+        for clients in &self.clients {
+            clients.close(user);
+        }
     }
 
     async fn log_in(
@@ -368,7 +372,9 @@ async fn read_body(request: Request<Incoming>, bytes_max: usize) -> Result<Bytes
     let body = Limited::new(request.into_body(), bytes_max).collect();
     match tokio::time::timeout(BODY_TIMEOUT, body).await {
         Ok(Ok(body)) => {
-            on_body.iter().for_each(|OnBody(call)| call());
+            for OnBody(call) in &on_body {
+                call();
+            }
             Ok(body.to_bytes())
         }
         Ok(Err(_)) => Err(Problem::too_large(bytes_max)),

@@ -184,9 +184,10 @@ fn cluster(admin: &mut Admin, call: &Call<'_>) -> Answer {
     let status = admin.cluster_status()?;
     let elections = call.node.status.lock().elections.clone();
     // The cluster lists only the topics that the user may describe.
-    let visible: BTreeSet<String> = match elections.is_empty() {
-        true => BTreeSet::new(),
-        false => admin.topic_names(true)?.into_iter().collect(),
+    let visible: BTreeSet<String> = if elections.is_empty() {
+        BTreeSet::new()
+    } else {
+        admin.topic_names(true)?.into_iter().collect()
     };
     let show = |it: &Election| {
         let Election { at_ms, partition, from, to, .. } = it;
@@ -279,7 +280,9 @@ fn message(admin: &mut Admin, call: &Call<'_>) -> Answer {
     let topic: String = call.parameter("topic")?;
     let mut message =
         messages::one(admin, &topic, call.parameter("partition")?, call.parameter("offset")?)?;
-    call.node.decoder.iter().for_each(|decoder| decoder.decode(&mut message));
+    for decoder in &call.node.decoder {
+        decoder.decode(&mut message);
+    }
     json(message)
 }
 

@@ -55,7 +55,9 @@ impl Controller {
         let mut results: Vec<Result<(), MetadataError>> =
             request.creations.iter().map(&mut plan).collect();
         if !records.is_empty() && self.append_atomic(now_ms, records, out).is_err() {
-            results.iter_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(too_large()));
+            for it in results.iter_mut().filter(|it| it.is_ok()) {
+                *it = Err(too_large());
+            }
         }
         let result = |result: Result<(), MetadataError>| match result {
             Ok(()) => AclCreationResult::default(),

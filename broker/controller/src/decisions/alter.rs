@@ -392,7 +392,9 @@ fn refuse_inert(asked: &[&str]) -> Result<(), String> {
 /// A result for each resource: INVALID_REQUEST if the request names it more than once.
 pub fn check_repetitions(resources: &[ResourceChange]) -> Vec<Result<(), MetadataError>> {
     let mut times = HashMap::new();
-    resources.iter().for_each(|it| *times.entry((it.kind, &it.name)).or_insert(0) += 1);
+    for it in resources {
+        *times.entry((it.kind, &it.name)).or_insert(0) += 1;
+    }
     let check = |it: &ResourceChange| match times[&(it.kind, &it.name)] {
         1 => Ok(()),
         _ => refuse(ErrorCode::InvalidRequest, "Each resource must appear at most once."),
@@ -490,7 +492,9 @@ fn changed_list(list: &[String], append: bool, value: &str) -> String {
         words.extend(value.split(',').filter(|word| seen.insert(*word)));
     } else {
         let mut times = HashMap::<&str, usize>::new();
-        value.split(',').for_each(|word| *times.entry(word).or_default() += 1);
+        for word in value.split(',') {
+            *times.entry(word).or_default() += 1;
+        }
         words.retain(|word| match times.get_mut(word) {
             Some(left) if *left > 0 => {
                 *left -= 1;

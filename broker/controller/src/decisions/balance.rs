@@ -330,9 +330,10 @@ impl Controller {
     fn topic_to_plan(&self, task: Task, topic: &TopicImage) -> plan::Topic {
         // A partition with fewer replicas than its minimum refuses writes while a further replica
         // catches up. Only an operator may accept that.
-        let replicas_min = match task.is_automatic() {
-            true => PartitionChange::new(self.config_sources(), topic, 0).min_isr(usize::MAX),
-            false => 0,
+        let replicas_min = if task.is_automatic() {
+            PartitionChange::new(self.config_sources(), topic, 0).min_isr(usize::MAX)
+        } else {
+            0
         };
         let partitions = topic.partitions.iter().map(|(&index, it)| {
             let of = TopicPartition { topic: topic.id, index };

@@ -79,7 +79,9 @@ impl Controller {
 
     /// Gives all brokers the longer session, because this controller may be cut off from them.
     pub(super) fn excuse_silence(&mut self) {
-        self.sessions.by_broker.values_mut().for_each(|session| session.is_excused = true);
+        for session in self.sessions.by_broker.values_mut() {
+            session.is_excused = true;
+        }
     }
 
     /// The brokers that should have found this new controller by now. They may have ended together

@@ -74,9 +74,10 @@ impl Leaving<'_> {
     fn is_empty_in(&self, image: &Image, partition: &PartitionImage) -> bool {
         let at = partition.replicas.iter().position(|id| *id == self.id);
         let Some(recorded) = at.map(|at| partition.directories[at]) else { return false };
-        let known = match ids::is_reserved(&recorded) {
-            true => image.brokers.get(&self.id).map_or(&[][..], |it| &it.directories),
-            false => std::slice::from_ref(&recorded),
+        let known = if ids::is_reserved(&recorded) {
+            image.brokers.get(&self.id).map_or(&[][..], |it| &it.directories)
+        } else {
+            std::slice::from_ref(&recorded)
         };
         !known.is_empty()
             && !self.directories.is_empty()
@@ -282,9 +283,10 @@ impl<'a> PartitionChange<'a> {
             replicas: changed(&old.replicas, &new.replicas),
             removing_replicas: changed(&old.removing, &new.removing),
             adding_replicas: changed(&old.adding, &new.adding),
-            leader_recovery_state: match new.leader_recovery_state == old.leader_recovery_state {
-                true => unchanged.leader_recovery_state,
-                false => new.leader_recovery_state,
+            leader_recovery_state: if new.leader_recovery_state == old.leader_recovery_state {
+                unchanged.leader_recovery_state
+            } else {
+                new.leader_recovery_state
             },
             eligible_leader_replicas: changed(&old.elr, &new.elr),
             last_known_elr: changed(&old.last_known_elr, &new.last_known_elr),

@@ -73,7 +73,9 @@ impl Controller {
         let mutations = Mutations::new(Window::of_controller(&settings.statics));
         let mut token_ids = TokenIds::default();
         if let Some(TokenSettings { key, .. }) = &settings.tokens {
-            fold.staged().security.tokens().for_each(|it| token_ids.insert(key, &it.token_id));
+            for it in fold.staged().security.tokens() {
+                token_ids.insert(key, &it.token_id);
+            }
         }
         Controller {
             next_token_check_ms: 0,

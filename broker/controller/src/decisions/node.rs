@@ -215,7 +215,9 @@ impl ControllerNode {
         self.active()?;
         let mut out = Vec::new();
         let result = decision(self.active.as_mut()?, &mut out);
-        out.iter().for_each(|batch| self.quorum.append(now_ms, batch));
+        for batch in &out {
+            self.quorum.append(now_ms, batch);
+        }
         Some(result)
     }
 
@@ -240,7 +242,9 @@ impl ControllerNode {
         let voters = self.quorum.plan_voters(now_ms, change)?;
         let record = (voters != self.quorum.voters()).then(|| bootstrap::voters(&voters));
         let appended = self.decide(now_ms, |controller, out| {
-            record.into_iter().for_each(|it| controller.append_control(now_ms, it, out));
+            if let Some(it) = record {
+                controller.append_control(now_ms, it, out);
+            }
         });
         appended.ok_or((ErrorCode::RequestTimedOut, "The controller is not active yet.".into()))
     }

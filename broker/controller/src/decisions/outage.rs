@@ -41,14 +41,15 @@ fn partition_of(end: &LogEnd) -> TopicPartition {
 /// A log whose last record has a leader epoch that has not begun yet counts as lost. No checksum
 /// covers that epoch, and the other replicas would drop the record as diverged.
 fn believed(end: &LogEnd) -> LogEnd {
-    match end.last_epoch < end.leader_epoch {
-        true => end.clone(),
-        false => LogEnd {
+    if end.last_epoch < end.leader_epoch {
+        end.clone()
+    } else {
+        LogEnd {
             leader_epoch: end.leader_epoch,
             last_epoch: -1,
             is_damaged: true,
             ..LogEnd::default()
-        },
+        }
     }
 }
 
@@ -186,9 +187,10 @@ impl Controller {
                 .brokers
                 .get(id)
                 .is_some_and(|it| it.fenced && self.sessions.long_absent.contains(&it.epoch));
-            let is_dispensable = match can_report {
-                true => (has_waited || was_away) && partner.and_then(end_of).is_some(),
-                false => has_waited || is_usable(image, partition, *id),
+            let is_dispensable = if can_report {
+                (has_waited || was_away) && partner.and_then(end_of).is_some()
+            } else {
+                has_waited || is_usable(image, partition, *id)
             };
             end_of(*id).is_some() || !own.is_damaged && is_dispensable
         };

@@ -31,9 +31,10 @@ pub(super) fn place(
         Err((ErrorCode::InvalidReplicationFactor, text))
     };
     if active.is_empty() {
-        return refuse(match image.brokers.values().any(BrokerImage::is_active) {
-            true => "All running brokers have all their log directories cordoned.".into(),
-            false => "All brokers are currently fenced.".into(),
+        return refuse(if image.brokers.values().any(BrokerImage::is_active) {
+            "All running brokers have all their log directories cordoned.".into()
+        } else {
+            "All brokers are currently fenced.".into()
         });
     }
     if factor > active.len() + fenced.len() {

@@ -27,7 +27,9 @@ impl Controller {
     ) -> AlterClientQuotasResponse {
         let entities: Vec<Entity> = request.entries.iter().map(entity_of).collect();
         let mut times = BTreeMap::<&Entity, usize>::new();
-        entities.iter().for_each(|entity| *times.entry(entity).or_default() += 1);
+        for entity in &entities {
+            *times.entry(entity).or_default() += 1;
+        }
         let mut records = Vec::new();
         let mut results = Vec::new();
         for (entry, entity) in request.entries.iter().zip(&entities) {
@@ -41,7 +43,9 @@ impl Controller {
         }
         let must_write = !request.validate_only && !records.is_empty();
         if must_write && self.append_atomic(now_ms, records, out).is_err() {
-            results.iter_mut().for_each(|(_, result)| *result = Err(create::too_large()));
+            for (_, result) in &mut results {
+                *result = Err(create::too_large());
+            }
         }
         let result = |(entry, result): (&EntryData, Result<(), MetadataError>)| {
             let (error_code, error_message) = result.err().unzip();

@@ -55,10 +55,12 @@ impl Controller {
         out: &mut Batches,
     ) -> Result<(DelegationTokenRecord, Vec<u8>), ErrorCode> {
         let settings = self.token_settings()?;
-        let renewer = |it: &CreatableRenewers| match it.principal_type == Principal::ANONYMOUS.kind
-        {
-            true => Ok(Principal::user(&it.principal_name).to_string()),
-            false => Err(ErrorCode::InvalidPrincipalType),
+        let renewer = |it: &CreatableRenewers| {
+            if it.principal_type == Principal::ANONYMOUS.kind {
+                Ok(Principal::user(&it.principal_name).to_string())
+            } else {
+                Err(ErrorCode::InvalidPrincipalType)
+            }
         };
         let after = |ms: i64| caller.wall_ms.saturating_add(ms);
         let max_timestamp = after(period_ms(request.max_lifetime_ms, settings.lifetime_ms_max));
@@ -164,7 +166,9 @@ impl Controller {
 
     fn remove_tokens(&mut self, now_ms: i64, ids: Vec<String>, out: &mut Batches) {
         let Some(settings) = &self.settings.tokens else { return };
-        ids.iter().for_each(|id| self.token_ids.remove(&settings.key, id));
+        for id in &ids {
+            self.token_ids.remove(&settings.key, id);
+        }
         let removals =
             ids.into_iter().map(|token_id| RemoveDelegationTokenRecord { token_id }.into());
         self.append_split(now_ms, removals.collect(), out);

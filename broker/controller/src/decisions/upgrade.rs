@@ -49,12 +49,13 @@ impl Controller {
                 let done = request.validate_only
                     || records.is_empty()
                     || self.append_atomic(now_ms, records, out).is_ok();
-                match done {
-                    true => updated(version, request),
-                    false => refused(
+                if done {
+                    updated(version, request)
+                } else {
+                    refused(
                         ErrorCode::PolicyViolation,
                         "The update changes too many settings.".into(),
-                    ),
+                    )
                 }
             }
         }

@@ -141,7 +141,9 @@ impl Assignment {
             let weight = self.weight(Some(position));
             node.replicas += sign;
             node.leaders += sign * weight[LEADERS];
-            node.carried.iter_mut().zip(weight).for_each(|(sum, it)| *sum += sign * it);
+            for (sum, it) in node.carried.iter_mut().zip(weight) {
+                *sum += sign * it;
+            }
         }
         for node in self.current.iter().filter(|it| !self.target.contains(it)) {
             nodes[*node].leaving_bytes += sign * self.bytes;
@@ -230,7 +232,9 @@ impl Layout {
         let of_topic =
             |topic: &Topic| topic.partitions.iter().map(|it| assign(topic, it)).collect();
         let topics: Vec<Vec<_>> = topics.iter().map(of_topic).collect();
-        topics.iter().flatten().for_each(|it| it.count(&mut nodes, 1.0));
+        for it in topics.iter().flatten() {
+            it.count(&mut nodes, 1.0);
+        }
         let mut layout = Layout {
             leaving: task.leaving().and_then(|id| positions.get(&id).copied()),
             nodes,
@@ -289,8 +293,12 @@ impl Layout {
             node.leaders = 0.0;
         }
         for it in &self.topics[topic] {
-            it.target.iter().for_each(|node| self.nodes[*node].replicas += 1.0);
-            it.target.iter().take(1).for_each(|node| self.nodes[*node].leaders += 1.0);
+            for node in &it.target {
+                self.nodes[*node].replicas += 1.0;
+            }
+            for node in it.target.iter().take(1) {
+                self.nodes[*node].leaders += 1.0;
+            }
         }
     }
 
@@ -350,7 +358,9 @@ impl Layout {
         }
         let mut add = |from, to| found.push(Exchange { from, to, partition, partner: None });
         if goal >= Goal::Leaders {
-            it.target[1..].iter().for_each(|to| add(it.target[0], *to));
+            for to in &it.target[1..] {
+                add(it.target[0], *to);
+            }
         }
         let mut rack_costs = Vec::new();
         for &from in &it.target {
@@ -526,7 +536,9 @@ impl Layout {
             while let Some(from) = queue.pop_front() {
                 if nodes[from].leaders + 1.0 < nodes[start].leaders {
                     let chain = std::iter::successors(reached_by[from], |it| reached_by[it.from]);
-                    chain.for_each(|it| self.make(it));
+                    for it in chain {
+                        self.make(it);
+                    }
                     return true;
                 }
                 for &partition in &led[from] {

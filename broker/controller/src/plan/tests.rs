@@ -111,7 +111,9 @@ impl Cluster {
             freed.extend(left.map(|id| (*id as usize, partition.bytes)));
         }
         for (id, bytes) in freed {
-            self.brokers[id].disks.iter_mut().for_each(|it| it.free_bytes += bytes);
+            for it in &mut self.brokers[id].disks {
+                it.free_bytes += bytes;
+            }
         }
     }
 
@@ -171,7 +173,9 @@ fn a_topic_gets_the_rack_that_was_away_or_the_plan_says_that_it_cannot() {
     assert!(cluster.partitions().all(|it| cluster.losses(it) == [1, 1, 1]));
 
     let disks = Some(Disks { total_bytes: 1000 * MB, free_bytes: 0 });
-    full.brokers[4..].iter_mut().for_each(|it| it.disks = disks);
+    for it in &mut full.brokers[4..] {
+        it.disks = disks;
+    }
     let round = full.plan(BALANCE).unwrap();
     assert_eq!((round.uneven_partitions, round.crowded_brokers), (4, vec![4, 5]));
 }
@@ -204,7 +208,9 @@ fn disks_decide_how_many_bytes_a_broker_gets() {
     let mut cluster = Cluster::new("aaaa");
     make_uneven(cluster.add(200, 1, 1));
     let all = cluster.bytes(0);
-    (0..).zip([2 * all, 4 * all, all / 100, 0]).for_each(|(id, size)| cluster.set_disk(id, size));
+    for (id, size) in (0..).zip([2 * all, 4 * all, all / 100, 0]) {
+        cluster.set_disk(id, size);
+    }
     cluster.run(BALANCE);
     let [first, large, small, cordoned] = [0, 1, 2, 3].map(|id| cluster.bytes(id));
     assert!(
@@ -216,8 +222,12 @@ fn disks_decide_how_many_bytes_a_broker_gets() {
 #[test]
 fn a_relief_moves_only_what_a_full_disk_has_too_much() {
     let mut cluster = Cluster::new("aaa");
-    cluster.add(200, 1, 2).iter_mut().for_each(|it| it.bytes = MB / 10);
-    (0..).zip([10, 100, 100]).for_each(|(id, size)| cluster.set_disk(id, size * MB));
+    for it in cluster.add(200, 1, 2).iter_mut() {
+        it.bytes = MB / 10;
+    }
+    for (id, size) in (0..).zip([10, 100, 100]) {
+        cluster.set_disk(id, size * MB);
+    }
     cluster.run(Task::Relieve);
     assert_eq!(cluster.spread(&cluster.topics[0], 1), [80, 100, 20]);
 }

@@ -76,7 +76,9 @@ impl DiskQueue {
         };
         if let Some(kept) = kept {
             self.durable = self.durable.min(kept);
-            self.running.iter_mut().for_each(|it| it.last = kept.min(it.last));
+            for it in &mut self.running {
+                it.last = kept.min(it.last);
+            }
         }
         self.has_queued_election |= matches!(op, DiskOp::Store(_));
         self.queued.push(op);

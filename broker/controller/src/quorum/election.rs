@@ -365,9 +365,10 @@ impl Quorum {
         cluster_id: &Option<String>,
         partition: Option<P>,
     ) -> Result<P, ErrorCode> {
-        match self.is_other_cluster(cluster_id) {
-            true => Err(ErrorCode::InconsistentClusterId),
-            false => partition.ok_or(ErrorCode::InvalidRequest),
+        if self.is_other_cluster(cluster_id) {
+            Err(ErrorCode::InconsistentClusterId)
+        } else {
+            partition.ok_or(ErrorCode::InvalidRequest)
         }
     }
 

@@ -114,9 +114,10 @@ impl Quorum {
         // A fetch acknowledges the log below its offset, so it normally waits for the flush. If the
         // flush is slow, a fetch from the old offset tells the leader that this voter is alive.
         let Following { sent_ms, not_before_ms, .. } = self.following;
-        let at = match self.disk.durable == self.log.last() {
-            true => not_before_ms,
-            false => not_before_ms.max(sent_ms + self.config.fetch_timeout_ms / 8),
+        let at = if self.disk.durable == self.log.last() {
+            not_before_ms
+        } else {
+            not_before_ms.max(sent_ms + self.config.fetch_timeout_ms / 8)
         };
         (!self.is_leader() && self.may_send()).then_some(at)
     }
@@ -251,9 +252,10 @@ impl Quorum {
 
     fn truncate(&mut self, now_ms: i64, leaders: &fetch::EpochEndOffset) -> Result<(), String> {
         let own = self.log.end_of_epoch(leaders.epoch);
-        let end_offset = match own.epoch == leaders.epoch {
-            true => leaders.end_offset.min(own.offset + 1),
-            false => own.offset + 1,
+        let end_offset = if own.epoch == leaders.epoch {
+            leaders.end_offset.min(own.offset + 1)
+        } else {
+            own.offset + 1
         };
         if end_offset <= self.commits().last.offset || own.epoch > leaders.epoch {
             return Err(self.refuse_leader());

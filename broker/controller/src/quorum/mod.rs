@@ -159,7 +159,9 @@ impl Quorum {
         let last = log.last();
         let mut history = VoterHistory::new(&config.static_voters, is_preformatted);
         history.reset(log.start().offset, voters);
-        log.entries_from(0).for_each(|entry| history.appended(entry));
+        for entry in log.entries_from(0) {
+            history.appended(entry);
+        }
         let current = election.filter(|it| it.epoch >= last.epoch);
         let mut quorum = Quorum {
             election: current.unwrap_or(Election { epoch: last.epoch, ..Election::default() }),
@@ -169,9 +171,10 @@ impl Quorum {
             voters: history,
             high_watermark: log.start().offset + 1,
             // A damaged log may have lost that record, or may have a wrong epoch in it.
-            committed_at_start: match log.has(commits.last) {
-                true => commits.last,
-                false => log.last_below(commits.last.offset),
+            committed_at_start: if log.has(commits.last) {
+                commits.last
+            } else {
+                log.last_below(commits.last.offset)
             },
             commit_mode: commits.commit_mode,
             has_refused_leader: false,

@@ -100,7 +100,7 @@ impl Scan {
             } else if last.offset > start.offset || last.offset == start.offset && last != start {
                 break;
             }
-            intact = intact + size;
+            intact += size;
             previous = last;
             self.previous = Some(last);
         }

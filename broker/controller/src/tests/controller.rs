@@ -75,7 +75,9 @@ fn after_a_crash_the_own_broker_registers_at_once_and_leads_in_new_epochs() {
 fn the_own_brokers_session_never_expires_and_no_other_process_takes_its_id() {
     let (mut controller, _) = serving();
     let mut out = Batches::new();
-    (1..1000).for_each(|tick| controller.check_sessions(NOW_MS + 100 * tick, &mut out));
+    for tick in 1..1000 {
+        controller.check_sessions(NOW_MS + 100 * tick, &mut out);
+    }
     assert!(out.is_empty());
     let other = BrokerRegistrationRequest {
         broker_id: 1,

@@ -53,7 +53,9 @@ fn cluster(topics: u128, partitions_each: i32) -> Cluster {
     let mut broker = Fold::new(Image::new("cluster"));
     broker.apply_batches(&log).expect("the log folds");
     let mut cluster = Cluster { controller, broker: broker.with_deltas() };
-    (1..=topics).for_each(|number| drop(create(&mut cluster, number, partitions_each)));
+    for number in 1..=topics {
+        create(&mut cluster, number, partitions_each);
+    }
     cluster
 }
 

@@ -41,7 +41,9 @@ fn one_requester_cannot_take_all_tokens() {
         let out = &mut Batches::new();
         controller.create_token(caller(&requester), &request, next_id(), out).map(drop)
     };
-    (0..1000).for_each(|number| assert_eq!(create("eve", format!("user-{number}")), Ok(())));
+    for number in 0..1000 {
+        assert_eq!(create("eve", format!("user-{number}")), Ok(()));
+    }
     assert_eq!(create("eve", "eve".into()), Err(ErrorCode::PolicyViolation));
     assert_eq!(create("admin", "eve".into()), Ok(()));
 }

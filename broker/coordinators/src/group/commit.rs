@@ -228,7 +228,9 @@ impl Groups {
             // Fail as Kafka does when its log rejects the batch.
             out.records.clear();
             let codes = results.iter_mut().flat_map(|(_, _, codes)| codes);
-            codes.for_each(|(_, code)| *code = ErrorCode::UnknownServerError);
+            for (_, code) in codes {
+                *code = ErrorCode::UnknownServerError;
+            }
         }
         let made = std::mem::take(&mut out.records);
         self.decide(made, out);
@@ -299,9 +301,10 @@ impl Groups {
             }
         };
         if bytes > 0 {
-            let claim = match self.groups.contains_key(context.group_id) {
-                true => Claim::Existing(self.offsets.bytes_of(context.group_id)),
-                false => Claim::New,
+            let claim = if self.groups.contains_key(context.group_id) {
+                Claim::Existing(self.offsets.bytes_of(context.group_id))
+            } else {
+                Claim::New
             };
             if !self.meter.admit(context.group_id, claim, *added + bytes) {
                 return Err(ErrorCode::CoordinatorNotAvailable);

@@ -34,9 +34,10 @@ struct Deleted {
 
 impl Deleted {
     fn has(&self, committed: &Committed) -> bool {
-        match committed.topic_id.is_zero() {
-            true => committed.position <= self.position,
-            false => self.ids.contains(&committed.topic_id),
+        if committed.topic_id.is_zero() {
+            committed.position <= self.position
+        } else {
+            self.ids.contains(&committed.topic_id)
         }
     }
 }

@@ -420,17 +420,19 @@ impl Groups {
 
     /// The GROUP_ID_NOT_FOUND for an id that has no group of this kind.
     fn no_group(&self, kind: Kind, id: &str) -> GroupError {
-        rules::not_found(match self.groups.contains_key(id) {
-            true => format!("Group {id} is not a {} group.", kind.name()),
-            false => format!("Group {id} not found."),
+        rules::not_found(if self.groups.contains_key(id) {
+            format!("Group {id} is not a {} group.", kind.name())
+        } else {
+            format!("Group {id} not found.")
         })
     }
 
     /// Like [`Groups::no_group`], for a heartbeat with this member epoch.
     fn no_group_for_heartbeat(&self, kind: Kind, id: &str, epoch: i32) -> GroupError {
-        match epoch < 0 || self.groups.contains_key(id) {
-            true => self.no_group(kind, id),
-            false => rules::not_found(format!("{kind:?} group {id} not found.")),
+        if epoch < 0 || self.groups.contains_key(id) {
+            self.no_group(kind, id)
+        } else {
+            rules::not_found(format!("{kind:?} group {id} not found."))
         }
     }
 

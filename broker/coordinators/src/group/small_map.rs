@@ -187,9 +187,10 @@ mod tests {
         for value in 0..5_000 {
             let key = random.usize(..2 * FEW_MAX);
             assert_eq!(map.get(&key), model.get(&key));
-            match random.bool() {
-                true => assert_eq!(map.insert(key, value), model.insert(key, value)),
-                false => assert_eq!(map.remove(&key), model.remove(&key)),
+            if random.bool() {
+                assert_eq!(map.insert(key, value), model.insert(key, value));
+            } else {
+                assert_eq!(map.remove(&key), model.remove(&key));
             }
             for start in [Bound::Unbounded, Bound::Included(&key), Bound::Excluded(&key)] {
                 assert!(

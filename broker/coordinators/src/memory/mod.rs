@@ -112,7 +112,9 @@ pub struct Memory(Rc<RefCell<Ledger>>);
 impl Memory {
     /// Sets the limit in bytes. State that exceeds it is kept.
     pub fn set_limit(&self, bytes: usize) {
-        self.0.borrow_mut().policies.iter_mut().for_each(|policy| policy.set_limit(bytes));
+        for policy in &mut self.0.borrow_mut().policies {
+            policy.set_limit(bytes);
+        }
     }
 
     /// Who holds most, and how much.

@@ -141,9 +141,10 @@ impl Turn<'_> {
 
     /// The status of records that will not be delivered again.
     fn given_up(&self, cause: Cause) -> Status {
-        match self.settings.has_dead_letters {
-            true => Status::Archiving(Some(cause)),
-            false => Status::Archived,
+        if self.settings.has_dead_letters {
+            Status::Archiving(Some(cause))
+        } else {
+            Status::Archived
         }
     }
 }
@@ -481,9 +482,10 @@ impl SharePartition {
                 break;
             }
             let delivery_count = run.delivery_count;
-            let cause = cause.unwrap_or(match delivery_count < settings.delivery_count_limit {
-                true => Cause::Rejected,
-                false => Cause::Exhausted,
+            let cause = cause.unwrap_or(if delivery_count < settings.delivery_count_limit {
+                Cause::Rejected
+            } else {
+                Cause::Exhausted
             });
             let offsets = (first..run.end.min(log_end)).take(count - letters.len());
             letters.extend(offsets.map(|offset| Letter { offset, delivery_count, cause }));
@@ -525,7 +527,7 @@ impl SharePartition {
             return None;
         }
         self.writes.is_open = true;
-        self.writes.begun = self.writes.begun + 1;
+        self.writes.begun += 1;
         let changed = self.runs.iter().filter(|(_, run)| !self.is_stored(run.write));
         let batches = changed.map(|(first, run)| StateBatch {
             first_offset: *first,
@@ -621,7 +623,7 @@ impl SharePartition {
                     && last.delivery_count == 1 =>
             {
                 last.end = offsets.end;
-                last.first_size = last.first_size + count;
+                last.first_size += count;
                 self.end = offsets.end;
                 1
             }

@@ -85,9 +85,10 @@ impl Transactions {
         let (id, transaction) =
             self.find(&request.transactional_id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
         let second = version >= VERSION_OF_EPOCHS_MIN;
-        let decision = match second {
-            true => decide_v2(&transaction, request)?,
-            false => decide_v1(&transaction, request)?,
+        let decision = if second {
+            decide_v2(&transaction, request)?
+        } else {
+            decide_v1(&transaction, request)?
         };
         if decision == Decision::Done {
             return Ok(transaction.identity());
@@ -112,17 +113,19 @@ impl Transactions {
         out: &mut Output,
     ) -> Result<(i64, i16), ErrorCode> {
         let (_, before) = self.find(id).expect("the id was looked up");
-        let next_producer_id = match end.version >= EPOCH_BUMP_SINCE && before.is_exhausted() {
-            true => ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?,
-            false => NO_PRODUCER_ID,
+        let next_producer_id = if end.version >= EPOCH_BUMP_SINCE && before.is_exhausted() {
+            ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?
+        } else {
+            NO_PRODUCER_ID
         };
         let prepared = before.prepared(end, next_producer_id, now_ms);
         let identity = prepared.identity_after();
         let nowhere = prepared.partitions.is_empty();
         self.change(now_ms, id, prepared, out);
-        match nowhere {
-            true => self.complete(now_ms, id, out),
-            false => self.send_markers(id, None, out),
+        if nowhere {
+            self.complete(now_ms, id, out);
+        } else {
+            self.send_markers(id, None, out);
         }
         Ok(identity)
     }
@@ -167,15 +170,19 @@ fn decide_v2(transaction: &Transaction, request: &EndTxnRequest) -> Result<Decis
         State::Empty if current && !request.committed => Ok(Decision::End),
         State::Empty if current => Err(ErrorCode::InvalidTxnState),
         State::CompleteCommit | State::CompleteAbort if bumped || overflowed => {
-            match (transaction.state == State::CompleteCommit) == request.committed {
-                true => Ok(Decision::Done),
-                false => Err(ErrorCode::InvalidTxnState),
+            if (transaction.state == State::CompleteCommit) == request.committed {
+                Ok(Decision::Done)
+            } else {
+                Err(ErrorCode::InvalidTxnState)
             }
         }
-        State::CompleteCommit | State::CompleteAbort if current => match request.committed {
-            true => Err(ErrorCode::InvalidTxnState),
-            false => Ok(Decision::End),
-        },
+        State::CompleteCommit | State::CompleteAbort if current => {
+            if request.committed {
+                Err(ErrorCode::InvalidTxnState)
+            } else {
+                Ok(Decision::End)
+            }
+        }
         _ => Err(ErrorCode::ProducerFenced),
     }
 }

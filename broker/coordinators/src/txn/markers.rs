@@ -165,9 +165,10 @@ impl Transactions {
 
     fn after_markers(&mut self, now_ms: i64, id: &Arc<str>, out: &mut Output) {
         let markers = self.entries.get(id).and_then(|entry| entry.markers.as_ref());
-        match markers.is_some_and(|markers| markers.left.is_empty()) {
-            true => self.complete(now_ms, id, out),
-            false => self.set_deadline(id, now_ms),
+        if markers.is_some_and(|markers| markers.left.is_empty()) {
+            self.complete(now_ms, id, out)
+        } else {
+            self.set_deadline(id, now_ms)
         }
     }
 

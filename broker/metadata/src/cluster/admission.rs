@@ -58,9 +58,10 @@ pub fn check(image: &Image, applicant: &Applicant) -> Result<(), String> {
         unknown_broker(image, applicant),
     ];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();
-    match reasons.is_empty() {
-        true => Ok(()),
-        false => Err(format!("{}. Nothing was touched.", reasons.join(". Also, "))),
+    if reasons.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("{}. Nothing was touched.", reasons.join(". Also, ")))
     }
 }
 

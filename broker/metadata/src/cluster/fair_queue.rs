@@ -104,7 +104,9 @@ mod tests {
 
     /// Adds requests, whose first letters are their principals.
     fn push(queue: &mut FairQueue<&'static str>, requests: &[&'static str]) {
-        requests.iter().for_each(|it| queue.push(Principal::user(&it[..1]), 1, it));
+        for it in requests {
+            queue.push(Principal::user(&it[..1]), 1, it);
+        }
     }
 
     fn serve(queue: &mut FairQueue<&'static str>) -> &'static str {

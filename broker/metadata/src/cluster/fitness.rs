@@ -51,7 +51,9 @@ impl Symptoms {
 
     /// Judges the broker. Call it once a second.
     pub fn tick(&mut self, is_full: bool) -> Fitness {
-        self.silent_ticks.iter_mut().for_each(|ticks| *ticks += 1);
+        for ticks in &mut self.silent_ticks {
+            *ticks += 1;
+        }
         self.full_ticks = if is_full { self.full_ticks + 1 } else { 0 };
         let silent_ticks = self.silent_ticks.iter().copied().max().unwrap_or(0);
         let needed = match is_full {

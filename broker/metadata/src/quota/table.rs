@@ -60,17 +60,22 @@ impl Quotas {
         let parts = record.entity.iter();
         let entity = Entity::new(parts.map(|it| (&*it.entity_type, it.entity_name.as_deref())));
         let mut values = self.entities.get(&entity).cloned().unwrap_or_default();
-        match record.remove {
-            true => values.remove(&record.key),
-            false => values.insert(record.key.clone(), record.value),
+        if record.remove {
+            values.remove(&record.key);
+        } else {
+            values.insert(record.key.clone(), record.value);
         };
         let address = entity.address().map(|address| (address, entity.clone()));
         if values.is_empty() {
             self.entities.remove(&entity);
-            address.iter().for_each(|key| self.addresses.remove(key));
+            for key in &address {
+                self.addresses.remove(key);
+            }
         } else {
             self.entities.insert(entity, values);
-            address.into_iter().for_each(|key| self.addresses.insert(key, ()));
+            if let Some(key) = address {
+                self.addresses.insert(key, ());
+            }
         }
     }
 

@@ -26,15 +26,16 @@ use super::{Outcome, PARTITIONS_MAX, Request, View};
 /// Answers an AddPartitionsToTxn request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddPartitionsToTxnRequest) -> Outcome {
     let version = request.version;
-    let view = &match version > VERSION_OF_CLIENTS_MAX {
-        false => *view,
-        true => match view.guard.check(ClusterAction, Resource::CLUSTER) {
+    let view = &if version > VERSION_OF_CLIENTS_MAX {
+        match view.guard.check(ClusterAction, Resource::CLUSTER) {
             Ok(()) => view.lifted_by(ClusterAction).expect("the client has this right"),
             Err(error_code) => {
                 let refusal = AddPartitionsToTxnResponse { error_code, ..Default::default() };
                 return Outcome::Reply(request.reply_to().answer(&refusal));
             }
-        },
+        }
+    } else {
+        *view
     };
     let transactions = transactions(version, body);
     let topics = transactions.iter().flat_map(|transaction| &transaction.topics);
@@ -90,9 +91,10 @@ fn refusals(view: &View<'_>, transaction: &AddPartitionsToTxnTransaction) -> Ref
         return refused;
     }
     for topic in &transaction.topics {
-        let world = match view.guard.is_on() && is_internal(&topic.name) {
-            true => Err(ErrorCode::TopicAuthorizationFailed),
-            false => view.open(Write, Resource::topic(&topic.name)),
+        let world = if view.guard.is_on() && is_internal(&topic.name) {
+            Err(ErrorCode::TopicAuthorizationFailed)
+        } else {
+            view.open(Write, Resource::topic(&topic.name))
         };
         let error =
             |index| Some((index, world.and_then(|it| it.placed(&topic.name, index)).err()?));

@@ -233,9 +233,10 @@ pub(super) fn add_voter(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     let voter = voter(asked.voter_id, asked.voter_directory_id, asked.listeners);
     // Only a Ringlog controller that asks for itself repeats the request until it is a voter.
     let own_prefix = format!("ringlog-{}-", voter.id);
-    let change = match request.client_id.is_some_and(|id| id.starts_with(&own_prefix)) {
-        true => VoterChange::Replace(voter),
-        false => VoterChange::Add(voter),
+    let change = if request.client_id.is_some_and(|id| id.starts_with(&own_prefix)) {
+        VoterChange::Replace(voter)
+    } else {
+        VoterChange::Add(voter)
     };
     let response = status(call.change_voters(asked.cluster_id, change));
     if asked.ack_when_committed {

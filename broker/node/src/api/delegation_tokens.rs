@@ -36,9 +36,10 @@ pub const CREATION_RIGHT: &str = "for another owner, CreateTokens on that user";
 
 /// A token must not lead to further tokens, or it would never end.
 fn check_login(request: &Request<'_>) -> Result<(), ErrorCode> {
-    match request.principal.is_token || *request.principal == Principal::ANONYMOUS {
-        true => Err(ErrorCode::DelegationTokenRequestNotAllowed),
-        false => Ok(()),
+    if request.principal.is_token || *request.principal == Principal::ANONYMOUS {
+        Err(ErrorCode::DelegationTokenRequestNotAllowed)
+    } else {
+        Ok(())
     }
 }
 

@@ -58,9 +58,10 @@ fn answer(
         cluster_id: world.image.cluster_id.to_string(),
         controller_id: world.controller_id(listener),
         brokers: brokers.collect(),
-        cluster_authorized_operations: match view.include_cluster_authorized_operations {
-            true => world.policy().guard(request).cluster_operations(),
-            false => OPERATIONS_UNKNOWN,
+        cluster_authorized_operations: if view.include_cluster_authorized_operations {
+            world.policy().guard(request).cluster_operations()
+        } else {
+            OPERATIONS_UNKNOWN
         },
         ..DescribeClusterResponse::default()
     }

@@ -211,9 +211,10 @@ fn told(
         is_sensitive: entry.is_sensitive,
         synonyms: if body.include_synonyms { synonyms.collect() } else { Vec::new() },
         config_type: entry.config_type,
-        documentation: match body.include_documentation {
-            true => Some(entry.documentation.unwrap_or_default()),
-            false => None,
+        documentation: if body.include_documentation {
+            Some(entry.documentation.unwrap_or_default())
+        } else {
+            None
         },
     }
 }

@@ -68,9 +68,12 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
     let describe = move |answers| {
         let topics = topics_by_dir(&dirs, asked, answers);
         let open = dirs.open.iter().zip(topics).zip(cordons);
-        let open = open.map(|((dir, topics), is_cordoned)| match dir.is_down() || has_failed {
-            true => offline(&dir.path),
-            false => online(dir, topics, is_cordoned),
+        let open = open.map(|((dir, topics), is_cordoned)| {
+            if dir.is_down() || has_failed {
+                offline(&dir.path)
+            } else {
+                online(dir, topics, is_cordoned)
+            }
         });
         let results = open.chain(dirs.absent.iter().map(|dir| offline(&dir.path))).collect();
         let unfit_dirs = dirs.open.iter().filter(|it| !it.is_fit()).map(|it| it.id).collect();

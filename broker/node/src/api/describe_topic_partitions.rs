@@ -28,10 +28,8 @@ pub fn handle(
     request: &Request<'_>,
     body: DescribeTopicPartitionsRequest,
 ) -> Outcome {
-    let response = match is_cursor_sound(&body) {
-        true => page(view, &body, request.listener),
-        false => refused(&body),
-    };
+    let response =
+        if is_cursor_sound(&body) { page(view, &body, request.listener) } else { refused(&body) };
     Outcome::Reply(request.reply_to().answer(&response))
 }
 

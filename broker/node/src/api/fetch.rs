@@ -118,9 +118,10 @@ impl Claimant {
     fn needs<'a>(&self, guard: &Guard<'_>, topic: &'a str) -> (Operation, Resource<'a>) {
         let operation = Operation::ClusterAction;
         let cluster = Resource::CLUSTER;
-        match self.is_follower || (self.is_repair && guard.allows(operation, cluster)) {
-            true => (operation, cluster),
-            false => (Operation::Read, Resource::topic(topic)),
+        if self.is_follower || (self.is_repair && guard.allows(operation, cluster)) {
+            (operation, cluster)
+        } else {
+            (Operation::Read, Resource::topic(topic))
         }
     }
 
@@ -154,7 +155,9 @@ impl Claimant {
             let (operation, resource) =
                 self.needs(&guard, &known.map_or(topic, |it| &it.name).name);
             if guard.check(operation, resource).is_err() {
-                of_topic.iter_mut().for_each(|it| it.1 = Err(ErrorCode::TopicAuthorizationFailed));
+                for it in of_topic.iter_mut() {
+                    it.1 = Err(ErrorCode::TopicAuthorizationFailed);
+                }
             }
         }
     }
@@ -319,10 +322,8 @@ pub fn plan(world: &World, view: &RequestView<'_>, claimant: Option<&Claimant>) 
     let count: usize = view.topics().map(|topic| topic.partitions().len()).sum();
     let mut table = (count > PARTITIONS_FEW).then(|| HashMap::with_capacity(count));
     for view in view.topics() {
-        let topic = match by_id {
-            true => world.topics.with_id(view.topic_id),
-            false => world.topics.named(view.name),
-        };
+        let topic =
+            if by_id { world.topics.with_id(view.topic_id) } else { world.topics.named(view.name) };
         let mut name = topic_name(world, &view, by_id);
         // Duplicates of a forbidden name must not show whether it exists.
         let topic =
@@ -354,10 +355,8 @@ pub fn plan(world: &World, view: &RequestView<'_>, claimant: Option<&Claimant>) 
 
 /// The name and id of a requested topic. For an unknown topic, they are taken from the request.
 pub fn topic_name(world: &World, view: &TopicView<'_>, by_id: bool) -> Arc<TopicName> {
-    let topic = match by_id {
-        true => world.topics.with_id(view.topic_id),
-        false => world.topics.named(view.name),
-    };
+    let topic =
+        if by_id { world.topics.with_id(view.topic_id) } else { world.topics.named(view.name) };
     match topic {
         Some(topic) => Arc::clone(&topic.name),
         None => Arc::new(TopicName { name: view.name.into(), id: view.topic_id }),

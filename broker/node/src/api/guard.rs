@@ -143,9 +143,10 @@ impl<'a> Guard<'a> {
         operation: Operation,
         name: &str,
     ) -> Result<(), ErrorCode> {
-        match self.allows(operation, Resource::CLUSTER) {
-            true => Ok(()),
-            false => self.check(operation, Resource::topic(name)),
+        if self.allows(operation, Resource::CLUSTER) {
+            Ok(())
+        } else {
+            self.check(operation, Resource::topic(name))
         }
     }
 
@@ -157,9 +158,10 @@ impl<'a> Guard<'a> {
         let is_writer = |it: Rights<'_>| {
             it.allows(Operation::IdempotentWrite, Resource::CLUSTER) || it.allows_some_write()
         };
-        match self.rights().is_none_or(is_writer) {
-            true => Ok(()),
-            false => self.check(Operation::IdempotentWrite, Resource::CLUSTER),
+        if self.rights().is_none_or(is_writer) {
+            Ok(())
+        } else {
+            self.check(Operation::IdempotentWrite, Resource::CLUSTER)
         }
     }
 

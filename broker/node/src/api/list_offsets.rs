@@ -85,7 +85,9 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) 
         // Clients from before KIP-207 do not know OFFSET_NOT_AVAILABLE.
         let unknown =
             found.iter_mut().filter(|it| version < 5 && it.error == ErrorCode::OffsetNotAvailable);
-        unknown.for_each(|it| it.error = ErrorCode::LeaderNotAvailable);
+        for it in unknown {
+            it.error = ErrorCode::LeaderNotAvailable;
+        }
         response(&topics, &found)
     });
     Outcome::FindOffsets(lookups.into_iter().zip(places).collect(), respond)

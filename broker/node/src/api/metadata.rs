@@ -173,9 +173,10 @@ fn answer(
         cluster_id: Some(view.cluster_id().into()),
         controller_id,
         topics,
-        cluster_authorized_operations: match body.include_cluster_authorized_operations {
-            true => view.guard.cluster_operations(),
-            false => OPERATIONS_UNKNOWN,
+        cluster_authorized_operations: if body.include_cluster_authorized_operations {
+            view.guard.cluster_operations()
+        } else {
+            OPERATIONS_UNKNOWN
         },
         ..MetadataResponse::default()
     }

@@ -16,9 +16,10 @@ use super::{Outcome, Request, View};
 /// Answers an OffsetDelete request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetDeleteRequest) -> Outcome {
     let id = body.group_id.clone();
-    let forbidden = match view.guard.allows(Delete, Resource::group(&id)) {
-        true => view.take_refused(Read, &mut body.topics, |it| Ok(&it.name)),
-        false => Vec::new(),
+    let forbidden = if view.guard.allows(Delete, Resource::group(&id)) {
+        view.take_refused(Read, &mut body.topics, |it| Ok(&it.name))
+    } else {
+        Vec::new()
     };
     let event = move |to| Event::DeleteOffsets { to, request: body };
     request.call_group(view, Delete, &id, event, |answer| match answer {

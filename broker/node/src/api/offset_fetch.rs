@@ -88,9 +88,12 @@ fn merge(
     match forbidden {
         Some(topics) if group.error_code.is_none() => group.topics.extend(topics),
         Some(_) => {}
-        None => group.topics.retain(|it| match it.name.is_empty() {
-            true => view.may_describe_id(it.topic_id),
-            false => view.may_describe(&it.name),
+        None => group.topics.retain(|it| {
+            if it.name.is_empty() {
+                view.may_describe_id(it.topic_id)
+            } else {
+                view.may_describe(&it.name)
+            }
         }),
     }
     group

@@ -120,9 +120,10 @@ pub struct ShareResult {
 pub fn parse(world: &World, request: &Request<'_>) -> Result<ShareRequest, Outcome> {
     let is_fetch = *request.api == share_fetch::API;
     let version = request.version;
-    let body = match is_fetch {
-        true => ShareFetchRequest::read(version, request.body),
-        false => ShareAcknowledgeRequest::read(version, request.body).map(as_fetch),
+    let body = if is_fetch {
+        ShareFetchRequest::read(version, request.body)
+    } else {
+        ShareAcknowledgeRequest::read(version, request.body).map(as_fetch)
     };
     let body = body.map_err(|error| Outcome::malformed(request.api, error))?;
     if is_too_large(&body) {
@@ -276,11 +277,10 @@ pub fn shard_of(world: &World, guard: &Guard<'_>, of: TopicPartition) -> Result<
 /// The reply to a request that has failed as a whole.
 pub fn refuse(to: ReplyTo, (error_code, message): Refusal) -> Reply<Slice> {
     let error_message = message_or_null(message).map(String::from);
-    match *to.api == share_fetch::API {
-        true => to.answer(&ShareFetchResponse { error_code, error_message, ..Default::default() }),
-        false => {
-            to.answer(&ShareAcknowledgeResponse { error_code, error_message, ..Default::default() })
-        }
+    if *to.api == share_fetch::API {
+        to.answer(&ShareFetchResponse { error_code, error_message, ..Default::default() })
+    } else {
+        to.answer(&ShareAcknowledgeResponse { error_code, error_message, ..Default::default() })
     }
 }
 

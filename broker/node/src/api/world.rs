@@ -163,9 +163,10 @@ impl World {
     /// The broker id that is reported to clients as the controller. Any broker will do, because
     /// brokers forward requests to the real controller.
     pub fn controller_id(&self, listener: ListenerId) -> i32 {
-        match self.is_alive(self.config.node_id) {
-            true => self.config.node_id,
-            false => self.brokers(listener).first().map_or(-1, |broker| broker.node_id),
+        if self.is_alive(self.config.node_id) {
+            self.config.node_id
+        } else {
+            self.brokers(listener).first().map_or(-1, |broker| broker.node_id)
         }
     }
 

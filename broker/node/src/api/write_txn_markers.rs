@@ -44,9 +44,10 @@ fn source_of(world: &World, request: &Request<'_>) -> MarkerSource {
     let is_named = id.starts_with("ringlog-") && id.ends_with("-markers")
         || id.starts_with("broker-") && id.ends_with("-txn-marker-sender");
     let guard = world.policy().guard(request);
-    match is_named && guard.allows(Operation::ClusterAction, Resource::CLUSTER) {
-        true => MarkerSource::OtherCoordinator,
-        false => MarkerSource::Operator,
+    if is_named && guard.allows(Operation::ClusterAction, Resource::CLUSTER) {
+        MarkerSource::OtherCoordinator
+    } else {
+        MarkerSource::Operator
     }
 }
 

@@ -143,9 +143,9 @@ mod tests {
                 (frames[conn] > 0, shares[conn].renew())
             };
             if turn == 1 {
-                (0..before.len()).filter(|&conn| give(conn, &mut frames).0).for_each(|conn| {
+                for conn in (0..before.len()).filter(|&conn| give(conn, &mut frames).0) {
                     rotation.push(conn);
-                });
+                }
             }
             rotation.begin();
             while let Some(conn) = rotation.next_turn() {

@@ -406,7 +406,9 @@ impl Clients {
         session.encoded.add(encoded, unsent);
         self.pacing.answered(conn, sequence, session.peer.ip(), encoded);
         let started = session.answer(sequence, reply);
-        errors.into_iter().for_each(|code| cx.counters.error(started.key, code));
+        for code in errors {
+            cx.counters.error(started.key, code);
+        }
         self.observer.leaving.extend(session.leaving());
         while let Some(reply) = session.next_reply() {
             send(cx, conn, reply);
@@ -486,9 +488,10 @@ fn send(cx: &mut Context<'_>, conn: ConnId, reply: Reply<Slice>) {
     let mut sent = 0;
     for (at, slice) in reply.splices {
         cx.core.send(conn, &reply.bytes[sent..at]);
-        match is_copied {
-            true => cx.core.send(conn, &slice),
-            false => cx.core.send_slice(conn, slice),
+        if is_copied {
+            cx.core.send(conn, &slice);
+        } else {
+            cx.core.send_slice(conn, slice);
         }
         sent = at;
     }

@@ -169,9 +169,10 @@ impl Input {
 
     /// Lets a paused connection wait for its turn.
     pub fn queue(&mut self, now: Instant, conn: ConnId, session: &Session<Slice>, budget: usize) {
-        match is_oversized(session, budget) {
-            true => self.waiting_oversized.push(now, session.client(), conn),
-            false => self.waiting.push(now, session.client(), conn),
+        if is_oversized(session, budget) {
+            self.waiting_oversized.push(now, session.client(), conn)
+        } else {
+            self.waiting.push(now, session.client(), conn)
         }
     }
 
@@ -242,9 +243,10 @@ impl Input {
         let is_first = self.waiting.prefer(|client| !self.resumed.contains_key(client));
         let conn = self.waiting.front()?;
         let missing = sessions.get(&conn).map_or(0, Session::missing_bytes);
-        let has_room = match is_first {
-            true => self.reserved + missing <= 3 * budget,
-            false => self.held(sessions, stashed) + self.reserved + missing <= 2 * budget,
+        let has_room = if is_first {
+            self.reserved + missing <= 3 * budget
+        } else {
+            self.held(sessions, stashed) + self.reserved + missing <= 2 * budget
         };
         if self.reserved > 0 && !has_room {
             return None;
@@ -276,9 +278,10 @@ impl Input {
                 && session.stalled == Some(Stall::Replies)
                 && (session.is_held() || session.inflight() < INFLIGHT_PER_CONNECTION_MAX);
             let is_up_to_client = session.stalled.is_none() || keeps_turn;
-            let expected = match is_oversized {
-                true => SLOW_BYTES.max((bytes + session.missing_bytes()) / OVERSIZED_SECONDS),
-                false => SLOW_BYTES,
+            let expected = if is_oversized {
+                SLOW_BYTES.max((bytes + session.missing_bytes()) / OVERSIZED_SECONDS)
+            } else {
+                SLOW_BYTES
             };
             let seen = &mut session.input_seen;
             let is_slow = is_up_to_client
@@ -293,9 +296,12 @@ impl Input {
         }
         let are_in_the_way = !self.waiting.is_empty()
             && (slow_bytes > budget / 2 || self.waiting.longest(now) >= TICK);
-        slow.retain(|conn| match self.oversized == Some(*conn) {
-            true => !self.waiting_oversized.is_empty(),
-            false => are_in_the_way,
+        slow.retain(|conn| {
+            if self.oversized == Some(*conn) {
+                !self.waiting_oversized.is_empty()
+            } else {
+                are_in_the_way
+            }
         });
         slow
     }

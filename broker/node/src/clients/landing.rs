@@ -173,10 +173,7 @@ impl Clients {
         }
         let LandedPart { is_body, bytes, landing } = self.sessions.get_mut(&conn)?.landed.take()?;
         self.input.landings -= 1;
-        let landed = match is_body {
-            true => Landed::body(cx, landing?),
-            false => Landed::Records(landing?),
-        };
+        let landed = if is_body { Landed::body(cx, landing?) } else { Landed::Records(landing?) };
         Some((landed, bytes))
     }
 }

@@ -138,7 +138,9 @@ impl Clients {
             prefix.map_or((sasl_authenticate::API.key, 0), |it| (it.key, it.version));
         cx.counters.request(key, version);
         let sequence = session.begin(session.started(key, cx.core.now(), cx.core.steady_ms()));
-        event.iter().for_each(|event| record(cx, login, *peer, event));
+        for event in &event {
+            record(cx, login, *peer, event);
+        }
         if let Some(Event::LoggedIn(principal)) = event {
             session.principal = Rc::new(principal);
         }

@@ -79,9 +79,10 @@ impl Clients {
     ) -> bool {
         // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        let entered = match cx.world.stopping {
-            true => Err(Refused::Stopping),
-            false => cx.shared.connections.enter(peer.ip()),
+        let entered = if cx.world.stopping {
+            Err(Refused::Stopping)
+        } else {
+            cx.shared.connections.enter(peer.ip())
         };
         let entered = entered.and_then(|()| {
             let admitted = self.throttles.admit(cx, conn, listener, peer.ip());

@@ -103,7 +103,9 @@ impl Throttles {
             let Some(metered) = self.connections.get_mut(&conn) else { continue };
             let (user, client_id) = metered.client.clone();
             if metered.update(cx, quotas, (&user, &client_id)) {
-                metered.pending.iter_mut().for_each(|pending| pending.throttle = None);
+                for pending in &mut metered.pending {
+                    pending.throttle = None;
+                }
                 self.set_deadline(conn, cx.core.now());
             }
         }

@@ -115,7 +115,9 @@ impl Shards {
     }
 
     fn broadcast(&self, message: impl Fn() -> Message) {
-        (0..self.remote.shards()).for_each(|it| self.remote.post(ShardId(it as u16), message()));
+        for it in 0..self.remote.shards() {
+            self.remote.post(ShardId(it as u16), message());
+        }
     }
 
     fn stop(&mut self) {
@@ -210,7 +212,9 @@ impl MembershipThread {
     fn metadata_received(&mut self, core: &mut MembershipCore, bytes: &[u8]) -> Result<(), String> {
         let delta = self.quorum.received(core, bytes)?;
         let active = self.quorum.reached.clone();
-        self.links().into_iter().for_each(|link| link.set_destination(core, active.clone()));
+        for link in self.links() {
+            link.set_destination(core, active.clone());
+        }
         let Some(delta) = delta else { return Ok(()) };
         self.image = Arc::clone(&delta.new);
         // A changed setting may be a cordon.
@@ -344,7 +348,9 @@ impl MembershipThread {
             && (fitness == Fitness::Failed
                 || !partitions.any(|it| it.isr.contains(&start.node_id)));
         self.directories.set_fitness(core.steady_ms(), image, watchdog.of_dirs(), fit_brokers);
-        offline.keys().for_each(|of| self.directories.watch(*of));
+        for of in offline.keys() {
+            self.directories.watch(*of);
+        }
         let is_offline = |of| offline.contains_key(&of);
         let dir_of = |of| shards.dirs.dir_of(of);
         self.requests.directories =
@@ -517,9 +523,9 @@ impl Service for MembershipThread {
                     );
                     self.heartbeats.abort(core, None);
                 }
-                std::mem::take(&mut self.early)
-                    .into_iter()
-                    .for_each(|it| self.message(core, core.shard(), it));
+                for it in std::mem::take(&mut self.early) {
+                    self.message(core, core.shard(), it);
+                }
             }
             (message, None) => self.early.push(message),
             (MembershipMessage::DeltaApplied, _) => {
@@ -559,10 +565,9 @@ impl Service for MembershipThread {
         if self.failure.is_some() || self.is_over(now) {
             // Shards that are being started have to be stopped too.
             if self.deltas.is_some() == self.shards.is_some() {
-                self.failure
-                    .take()
-                    .into_iter()
-                    .for_each(|why| drop(self.start.reports.send(Err(why))));
+                if let Some(why) = self.failure.take() {
+                    let _ = self.start.reports.send(Err(why));
+                }
                 self.shards.iter_mut().for_each(Shards::stop);
                 self.start.cluster.tell_own_controller(BrokerMessage::Stop);
                 core.stop();

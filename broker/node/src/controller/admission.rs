@@ -86,15 +86,18 @@ impl Admission {
             return None;
         }
         let mut counts = BTreeMap::<IpAddr, usize>::new();
-        self.trials.iter().for_each(|it| *counts.entry(it.peer).or_default() += 1);
+        for it in &self.trials {
+            *counts.entry(it.peer).or_default() += 1;
+        }
         self.trials.iter().rev().max_by_key(|it| counts[&it.peer]).map(|it| it.conn)
     }
 
     /// A connection has ended, or has turned out to be a node's.
     pub fn leave(&mut self, conn: ConnId, peer: IpAddr) {
-        match self.is_on_trial(conn) {
-            true => self.trials.retain(|it| it.conn != conn),
-            false => self.connections.leave(peer),
+        if self.is_on_trial(conn) {
+            self.trials.retain(|it| it.conn != conn)
+        } else {
+            self.connections.leave(peer)
         }
     }
 

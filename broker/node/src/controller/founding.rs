@@ -156,7 +156,9 @@ impl FoundingThread {
             self.inbound.lines.report();
             tracing::warn!("{problem}");
             // A name may have led to the wrong node, so look all names up again.
-            self.links.values_mut().for_each(|link| link.abort(core, None));
+            for link in self.links.values_mut() {
+                link.abort(core, None);
+            }
         }
         let status = ControllerStatus { problem: Some(problem), ..ControllerStatus::default() };
         self.status.lock().controller = Some(status);

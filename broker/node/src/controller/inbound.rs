@@ -145,7 +145,9 @@ impl Inbound {
     ) {
         // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        self.tls.iter().for_each(|tls| tls.accept(core, conn));
+        for tls in &self.tls {
+            tls.accept(core, conn);
+        }
         self.logins.accepted(conn, peer.ip());
         let session = Session::new(peer, ListenerId::default(), core.steady_ms());
         self.clients.insert(core, conn, session);
@@ -228,9 +230,10 @@ impl Inbound {
         group.input.bytes += bytes.len();
         self.recognize(core, conn);
         let stashed = core.stashed_bytes();
-        match self.is_node(conn) {
-            true => self.nodes.limit(core, conn, 0),
-            false => self.clients.limit(core, conn, stashed),
+        if self.is_node(conn) {
+            self.nodes.limit(core, conn, 0);
+        } else {
+            self.clients.limit(core, conn, stashed);
         }
         true
     }
@@ -259,9 +262,10 @@ impl Inbound {
         }
         let mut frames = Vec::new();
         for (conn, size) in self.find_frames(core) {
-            match self.is_node(conn) {
-                true => frames.extend(self.take_frame(core, conn, size)),
-                false => self.rotation.push((conn, size)),
+            if self.is_node(conn) {
+                frames.extend(self.take_frame(core, conn, size))
+            } else {
+                self.rotation.push((conn, size))
             }
         }
         self.rotation.begin();
@@ -304,7 +308,9 @@ impl Inbound {
                 }
             }
         }
-        broken.into_iter().for_each(|(conn, why)| self.refuse(core, conn, &why));
+        for (conn, why) in broken {
+            self.refuse(core, conn, &why);
+        }
         for conn in in_the_way {
             self.refuse_for_memory(core, conn, "it has not logged in, and memory is low");
         }
@@ -349,7 +355,9 @@ impl Inbound {
         let now_ms = core.steady_ms();
         self.tick_ms = now_ms + TICK_MS;
         let overdue = [self.nodes.overdue(core), self.clients.overdue(core)].concat();
-        overdue.into_iter().for_each(|(conn, why)| self.refuse_for_memory(core, conn, why));
+        for (conn, why) in overdue {
+            self.refuse_for_memory(core, conn, why);
+        }
         for conn in Vec::from_iter(self.admission.overdue(now_ms)) {
             self.refuse_over_limit(core, conn);
         }

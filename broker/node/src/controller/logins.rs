@@ -129,7 +129,9 @@ impl Logins {
     /// Drops the login of a connection that has ended, or that needs none.
     pub fn forget(&mut self, conn: ConnId) {
         self.of.remove(&conn);
-        self.early.iter_mut().for_each(|early| drop(early.remove(&conn)));
+        for early in &mut self.early {
+            early.remove(&conn);
+        }
     }
 
     /// The size limit of the connection's next frame in bytes, while it has yet to log in.

@@ -499,7 +499,9 @@ impl Service for ControllerThread {
             ControllerMessage::Written(result) => self.written(core, result),
             ControllerMessage::Snapshotted(written) => {
                 self.is_snapshotting = false;
-                written.into_iter().for_each(|(id, it)| self.node.quorum.snapshot_written(id, it));
+                if let Some((id, it)) = written {
+                    self.node.quorum.snapshot_written(id, it);
+                }
             }
             ControllerMessage::Broker(message) => self.told_by_broker(core, message),
         }

@@ -67,7 +67,9 @@ impl Peers {
         let mut sum = LinkTraffic::default();
         let voters = self.voters.values_mut();
         let links = voters.map(|(link, _)| link).chain([&mut self.fetches, &mut self.own]);
-        links.for_each(|link| sum.add(std::mem::take(&mut link.traffic)));
+        for link in links {
+            sum.add(std::mem::take(&mut link.traffic));
+        }
         sum
     }
 
@@ -192,11 +194,15 @@ impl Peers {
             match in_flight.take() {
                 Some(PeerRequest::Vote(request)) => {
                     let response: Option<VoteResponse> = link.decode(core, &response);
-                    response.iter().for_each(|it| quorum.vote_answered(now_ms, &request, it));
+                    for it in &response {
+                        quorum.vote_answered(now_ms, &request, it);
+                    }
                 }
                 Some(request) => {
                     let response = link.decode(core, &response);
-                    response.iter().for_each(|it| quorum.epoch_answered(now_ms, &request, id, it));
+                    for it in &response {
+                        quorum.epoch_answered(now_ms, &request, id, it);
+                    }
                 }
                 None => {}
             }
@@ -276,6 +282,8 @@ impl Peers {
             quorum.fetch_failed(core.steady_ms(), is_refused);
         }
         let links = self.voters.values_mut().map(|(link, _)| link).chain([&mut self.own]);
-        links.filter(|link| link.owns(conn)).for_each(|link| drop(link.closed(core.now(), why)));
+        for link in links.filter(|link| link.owns(conn)) {
+            link.closed(core.now(), why);
+        }
     }
 }

@@ -131,7 +131,9 @@ impl Probes {
             let began = *probe.began.get_or_insert(core.now());
             let is_needed = probe.is_needed(node, *id) && core.now() < began + SPAN_MAX;
             let Some(address) = probe.addresses.get(probe.refused).filter(|_| is_needed) else {
-                probe.conn.into_iter().for_each(|conn| core.abort(conn));
+                if let Some(conn) = probe.conn {
+                    core.abort(conn);
+                }
                 return false;
             };
             if probe.conn.is_none() && probe.due_ms <= core.steady_ms() {

@@ -117,9 +117,10 @@ impl Requests {
                 let users = || self.inbound.logins.node_users(|conn| self.inbound.is_node(conn));
                 let mut call =
                     Call::new(node, policy, &users, (now_ms, core.wall_ms()), random_uuid);
-                let answer = match self.inbound.trusted.contains(&frame.conn) {
-                    true => run(&mut call, &request),
-                    false => run_if_allowed(&mut call, &request),
+                let answer = if self.inbound.trusted.contains(&frame.conn) {
+                    run(&mut call, &request)
+                } else {
+                    run_if_allowed(&mut call, &request)
                 }?;
                 let Call { alive, suspect, .. } = call;
                 self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));

@@ -181,7 +181,7 @@ impl Store {
                 break;
             }
             bytes.extend_from_slice(&entry.bytes);
-            count = count + 1;
+            count += 1;
             end_offset = entry.last.offset + 1;
             self.rolling.is_due = false;
         }

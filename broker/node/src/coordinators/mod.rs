@@ -399,9 +399,10 @@ impl Coordinators {
 
     fn carry_out(&mut self, cx: &mut Context<'_>, slot: Key, decision: Decision) {
         let Decision { records, transactional, commands } = decision;
-        let end = match records.is_empty() {
-            true => cx.logs.get(slot).map(|hosted| hosted.partition.log.end_offset()),
-            false => Self::append_decision(cx, slot, &records, transactional),
+        let end = if records.is_empty() {
+            cx.logs.get(slot).map(|hosted| hosted.partition.log.end_offset())
+        } else {
+            Self::append_decision(cx, slot, &records, transactional)
         };
         let Some(end) = end else {
             self.unload(cx, slot);

@@ -113,9 +113,10 @@ impl ShareStateCalls {
         }
         match of.ok().and_then(|of| cx.world.remote_leader(of)) {
             Some(broker) => {
-                let expires_at = match is_ordered(&request) {
-                    true => expires_at.min(cx.core.now() + ORDERED_WAIT),
-                    false => expires_at,
+                let expires_at = if is_ordered(&request) {
+                    expires_at.min(cx.core.now() + ORDERED_WAIT)
+                } else {
+                    expires_at
                 };
                 let remote = RemoteStateCall { call, key, request, expires_at };
                 cx.emit(Event::SendShareState(broker, remote));

@@ -362,9 +362,10 @@ impl Fetches {
         let claimant = Claimant::of(cx.world, request, view).map(Box::new);
         self.of_followers += u64::from(view.replica_id() >= 0);
         let client = Client { to, claimant, grant };
-        match view.session_id() == 0 || self.sessions.contains(view.session_id()) {
-            true => self.begin_here(cx, client, view),
-            false => self.ask_for_session(cx, client, view, request.body),
+        if view.session_id() == 0 || self.sessions.contains(view.session_id()) {
+            self.begin_here(cx, client, view)
+        } else {
+            self.ask_for_session(cx, client, view, request.body)
         }
     }
 
@@ -419,7 +420,9 @@ impl Fetches {
         for key in self.pending.overdue(cx.core.now()) {
             self.cut_short(cx, key);
         }
-        self.parked.overdue(cx.core.now()).into_iter().for_each(|key| self.unpark(cx, key));
+        for key in self.parked.overdue(cx.core.now()) {
+            self.unpark(cx, key);
+        }
     }
 
     /// Answers a fetch whose pass is still open at its deadline. A partition whose disk read is
@@ -437,7 +440,9 @@ impl Fetches {
             return self.pending.set_deadline(key, now + BACKOFF);
         }
         // These entries may have records whose list of aborted transactions is still missing.
-        pending.reading.keys().for_each(|at| pending.results[*at].clear());
+        for at in pending.reading.keys() {
+            pending.results[*at].clear();
+        }
         match pending.origin {
             Origin::Shard { shard, request, pass, session } => {
                 self.answer_shard(cx, key, (shard, request, pass), session)
@@ -448,7 +453,9 @@ impl Fetches {
 
     /// At shutdown, answers every waiting fetch with the data that is available.
     pub fn stop(&mut self, cx: &mut Context<'_>) {
-        self.parked.keys_where(|_| true).into_iter().for_each(|key| self.unpark(cx, key));
+        for key in self.parked.keys_where(|_| true) {
+            self.unpark(cx, key);
+        }
         for key in self.pending.keys_where(|_| true) {
             self.resume_fetch(cx, key);
         }
@@ -474,15 +481,17 @@ impl Fetches {
     /// A partition has more: wakes the fetches and sessions that watch it, on any shard.
     pub fn notify(&mut self, cx: &mut Context<'_>, advanced: &mut Advanced) {
         for Watcher { shard, request } in advanced.woken.drain(..) {
-            match shard == cx.world.shard {
-                true => self.wake_fetch(cx, request),
-                false => cx.post(shard, Message::Wake { request }),
+            if shard == cx.world.shard {
+                self.wake_fetch(cx, request)
+            } else {
+                cx.post(shard, Message::Wake { request })
             }
         }
         for SessionWatcher { shard, session, place } in advanced.moved.drain(..) {
-            match shard == cx.world.shard {
-                true => self.session_moved(cx, session, place),
-                false => cx.outbox.moved.push(shard, (session, place)),
+            if shard == cx.world.shard {
+                self.session_moved(cx, session, place)
+            } else {
+                cx.outbox.moved.push(shard, (session, place))
             }
         }
     }
@@ -798,7 +807,9 @@ impl Fetches {
         }
         self.deadlines.insert((deadline, key));
         if let Some(pending) = self.pending.get_mut(key) {
-            pending.results.iter_mut().for_each(|result| result.clear());
+            for result in &mut pending.results {
+                result.clear();
+            }
         }
     }
 
@@ -816,10 +827,7 @@ impl Fetches {
         for (_, place) in &pending.fetches {
             let Ok(Place::Leader(slot) | Place::Follower(slot)) = *place else { continue };
             let Some(hosted) = cx.logs.get_mut(slot) else { continue };
-            match begin {
-                true => hosted.partition.watch(watcher),
-                false => hosted.partition.unwatch(watcher),
-            }
+            if begin { hosted.partition.watch(watcher) } else { hosted.partition.unwatch(watcher) }
         }
     }
 
@@ -896,9 +904,10 @@ impl Fetches {
         self.deadlines.remove(&(pending.deadline, key));
         let results = std::mem::take(&mut pending.results);
         self.by_connection.remove(&to.conn);
-        match pending.cut_at.is_some_and(|at| at <= now) {
-            true => self.slow.insert(to.conn),
-            false => self.slow.remove(&to.conn),
+        if pending.cut_at.is_some_and(|at| at <= now) {
+            self.slow.insert(to.conn);
+        } else {
+            self.slow.remove(&to.conn);
         };
         if results.iter().any(|it| !matches!(it.tiered, Tiered::Local(_))) {
             self.bucket_readers.insert(to.conn, cx.core.now());

@@ -77,11 +77,10 @@ impl Deletion {
         let metadata = cx.world.image.partition(hosted.of.topic, hosted.of.index);
         let is_awaited =
             |id| cx.world.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
-        match hosted.partition.confirm_deletion(self.log_start, is_awaited) {
-            true => Some(Ok(())),
-            false => {
-                (self.deadline_ms <= cx.core.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))
-            }
+        if hosted.partition.confirm_deletion(self.log_start, is_awaited) {
+            Some(Ok(()))
+        } else {
+            (self.deadline_ms <= cx.core.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))
         }
     }
 }

@@ -219,9 +219,10 @@ pub fn fail_unacked(cx: &mut Context<'_>, conn: ConnId, error: ErrorCode) {
 const TOPIC_ID_VERSION: i16 = 13;
 
 fn topic_of<'a>(cx: &'a Context<'_>, view: &TopicView<'_>, version: i16) -> Option<&'a Arc<Topic>> {
-    match version >= TOPIC_ID_VERSION {
-        true => cx.world.topics.with_id(view.topic_id),
-        false => cx.world.topics.named(view.name),
+    if version >= TOPIC_ID_VERSION {
+        cx.world.topics.with_id(view.topic_id)
+    } else {
+        cx.world.topics.named(view.name)
     }
 }
 
@@ -817,20 +818,20 @@ impl Produces {
     ) {
         let Waiter { shard, request, entry, base_offset, log_append_time, .. } = waiter;
         let log_start = cx.logs.get(slot).map_or(-1, |it| it.partition.log.log_start_offset());
-        let result = match error.is_none() {
-            true => {
-                Produced { entry, error, refusal: None, base_offset, log_append_time, log_start }
-            }
-            false => Produced::failed(entry, error, None),
+        let result = if error.is_none() {
+            Produced { entry, error, refusal: None, base_offset, log_append_time, log_start }
+        } else {
+            Produced::failed(entry, error, None)
         };
         self.answer(cx, shard, request, result);
     }
 
     /// Gives a partition's result to the request that waits on `shard`.
     fn answer(&mut self, cx: &mut Context<'_>, shard: usize, request: Key, result: Produced) {
-        match shard == cx.world.shard {
-            true => self.produced(cx, request, result),
-            false => cx.outbox.produced.push(shard, (request, result)),
+        if shard == cx.world.shard {
+            self.produced(cx, request, result)
+        } else {
+            cx.outbox.produced.push(shard, (request, result))
         }
     }
 

@@ -110,7 +110,9 @@ impl Watched {
     }
 
     fn refuse(&mut self, cx: &mut Context<'_>, code: ErrorCode) {
-        self.callers.drain(..).for_each(|it| it.refuse(cx, code));
+        for it in self.callers.drain(..) {
+            it.refuse(cx, code);
+        }
     }
 }
 
@@ -157,9 +159,10 @@ impl Settlements {
         if self.watched.get(&subject).is_none_or(|it| it.partition(cx, subject.slot).is_none()) {
             if let Some(mut ended) = self.watched.remove(&subject) {
                 let leads = led(cx, subject.slot).map(|it| it.leader_epoch);
-                match leads == Some(ended.leader_epoch) {
-                    true => ended.refuse(cx, ErrorCode::InvalidTxnState),
-                    false => ended.refuse(cx, ErrorCode::NotLeaderOrFollower),
+                if leads == Some(ended.leader_epoch) {
+                    ended.refuse(cx, ErrorCode::InvalidTxnState)
+                } else {
+                    ended.refuse(cx, ErrorCode::NotLeaderOrFollower)
                 }
             }
             let Partition { log, leader_epoch, .. } = led(cx, subject.slot)?;
@@ -280,7 +283,9 @@ impl Settlements {
         };
         let name = partition.log.dir().display().to_string();
         let mistaken = watched.callers.extract_if(.., |it| it.committed != marker.committed);
-        mistaken.for_each(|it| it.refuse(cx, ErrorCode::InvalidTxnState));
+        for it in mistaken {
+            it.refuse(cx, ErrorCode::InvalidTxnState);
+        }
         let callers = &watched.callers;
         if let Err(code) = append_marker(cx, coordinators, subject.slot, &marker, 0, callers) {
             return watched.refuse(cx, code);

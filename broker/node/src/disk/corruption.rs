@@ -29,9 +29,10 @@ impl Corruptions {
         };
         cx.counters.faults.corrupt_reads += 1;
         let place = (slot, base_offset, position);
-        let is_news = match self.0.len() < PLACES_MAX {
-            true => self.0.insert(place),
-            false => !self.0.contains(&place) && cx.lines.allow(),
+        let is_news = if self.0.len() < PLACES_MAX {
+            self.0.insert(place)
+        } else {
+            !self.0.contains(&place) && cx.lines.allow()
         };
         let Some(hosted) = cx.logs.get(slot).filter(|_| is_news) else { return };
         let dir = cx.log_dir(slot).data.path(hosted.partition.log.dir());

@@ -100,7 +100,9 @@ impl DeletedDirs {
         ids: &BTreeMap<String, Uuid>,
         (image, metadata): (&Image, &DataDir),
     ) -> io::Result<()> {
-        found.deleted.drain(..).for_each(|dir| self.sweep(dir));
+        for dir in found.deleted.drain(..) {
+            self.sweep(dir);
+        }
         let is_unknown = |id: &Uuid| image.topic(*id).is_none();
         if !ids.values().any(is_unknown) {
             return Ok(());

@@ -121,9 +121,10 @@ impl LogDir {
 
     /// Counts a shard that begins or ceases to lag behind the metadata in this directory.
     pub fn set_lagging(&self, is_lagging: bool) {
-        match is_lagging {
-            true => self.condition.lagging_shards.fetch_add(1, Release),
-            false => self.condition.lagging_shards.fetch_sub(1, Release),
+        if is_lagging {
+            self.condition.lagging_shards.fetch_add(1, Release);
+        } else {
+            self.condition.lagging_shards.fetch_sub(1, Release);
         };
     }
 

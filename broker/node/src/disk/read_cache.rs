@@ -213,9 +213,10 @@ impl ReadCache {
     pub fn free_segments(&mut self, is_gone: impl Fn(Segment) -> bool) {
         let mut after = Bound::Unbounded;
         while let Some((&key, _)) = self.runs.range((after, Bound::Unbounded)).next() {
-            match is_gone(key.0) {
-                true => drop(self.take(key)),
-                false => after = Bound::Excluded((key.0, i64::MAX)),
+            if is_gone(key.0) {
+                drop(self.take(key))
+            } else {
+                after = Bound::Excluded((key.0, i64::MAX));
             }
         }
     }

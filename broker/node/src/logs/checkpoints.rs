@@ -133,16 +133,18 @@ impl Checkpoints {
 
     /// Writes the checkpoint files in which something has moved.
     pub fn write(&mut self, cx: &mut Context<'_>) {
-        self.dirs.iter_mut().for_each(|files| files.write(cx, &mut self.ends));
+        for files in &mut self.dirs {
+            files.write(cx, &mut self.ends);
+        }
     }
 
     /// Rewrites the files without the deleted topics. This must finish before their names are
     /// reused.
     pub fn forget_deleted(&mut self, cx: &mut Context<'_>) {
-        self.dirs.iter_mut().for_each(|files| {
+        for files in &mut self.dirs {
             files.dirty = true;
             files.has_deletions = true;
-        });
+        }
         self.write(cx);
     }
 
@@ -201,9 +203,12 @@ impl Files {
             };
             let mut steps =
                 datadir::checkpoint_steps(&ends).into_iter().filter(|it| !is_current(it));
-            let write = |step| match frees_space {
-                true => space.with_reserve(|| carry_out(data, &step)),
-                false => carry_out(data, &step),
+            let write = |step| {
+                if frees_space {
+                    space.with_reserve(|| carry_out(data, &step))
+                } else {
+                    carry_out(data, &step)
+                }
             };
             let result = log_dir.check_mounted().and_then(|()| steps.try_for_each(write));
             Completion::CheckpointsWritten(dir, result)

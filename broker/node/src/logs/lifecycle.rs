@@ -259,9 +259,10 @@ impl Lifecycle {
         if opened.is_ok() {
             self.moves.opened(cx, of);
         }
-        match tiered::is_withheld(cx, of) {
-            true => self.withhold(cx, dir, of, RecoveryHint { clean: false, ..hint }),
-            false => self.place_opened(cx, (dir, of), hint, opened),
+        if tiered::is_withheld(cx, of) {
+            self.withhold(cx, dir, of, RecoveryHint { clean: false, ..hint })
+        } else {
+            self.place_opened(cx, (dir, of), hint, opened)
         }
     }
 
@@ -373,7 +374,9 @@ impl Lifecycle {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.reopen_failed_logs(cx);
         if !cx.world.stopping {
-            std::mem::take(&mut self.unplaced).into_iter().for_each(|of| self.create(cx, of));
+            for of in std::mem::take(&mut self.unplaced) {
+                self.create(cx, of);
+            }
         }
         self.leave_failed_targets(cx);
         self.moves.tick(cx);
@@ -440,7 +443,9 @@ impl Lifecycle {
     /// Handles a topic's deletion. Each of its logs is removed once it has no operation in flight.
     pub fn drop_topic(&mut self, cx: &mut Context<'_>, id: Uuid) {
         let Some(topic) = cx.world.topics.remove(id) else { return };
-        cx.disk.dirs.iter_mut().for_each(|dir| dir.fences.forget(id));
+        for dir in &mut cx.disk.dirs {
+            dir.fences.forget(id);
+        }
         if let Some(counts) = cx.counters.apart.remove(&id) {
             cx.counters.gone.add(&counts);
         }
@@ -513,9 +518,10 @@ impl Lifecycle {
 
         cx.disk.handles.close_readers(slot);
         cx.counters.gone.add(&hosted.counts);
-        match self.closed[hosted.dir].is_withheld(hosted.of) {
-            true => Lifecycle::close_withheld(cx, hosted),
-            false => remove_dir(cx, hosted.dir, &hosted.partition.topic, hosted.of),
+        if self.closed[hosted.dir].is_withheld(hosted.of) {
+            Lifecycle::close_withheld(cx, hosted)
+        } else {
+            remove_dir(cx, hosted.dir, &hosted.partition.topic, hosted.of)
         }
     }
 
@@ -767,21 +773,22 @@ fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
         let offset = cut.offset;
         let bytes = cut.bytes;
         let reason = cut.reason;
-        match report.is_loss() {
-            true => tracing::warn!(
+        if report.is_loss() {
+            tracing::warn!(
                 partition = dir,
                 offset,
                 bytes,
                 ?reason,
                 "recovery truncated the log after its last valid batch"
-            ),
-            false => tracing::info!(
+            )
+        } else {
+            tracing::info!(
                 partition = dir,
                 offset,
                 bytes,
                 ?reason,
                 "recovery trimmed unwritten space"
-            ),
+            )
         }
     }
     if !report.corrected_offsets.is_empty() {

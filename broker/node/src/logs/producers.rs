@@ -46,9 +46,10 @@ pub struct ProducerUpkeep {
 impl ProducerUpkeep {
     /// When [`ProducerUpkeep::step`] has something to do.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        match self.encoding.is_empty() {
-            true => self.next_at.filter(|_| !self.due.is_empty()),
-            false => Some(now),
+        if self.encoding.is_empty() {
+            self.next_at.filter(|_| !self.due.is_empty())
+        } else {
+            Some(now)
         }
     }
 

@@ -100,9 +100,10 @@ impl RetentionChecks {
         let data = cx.shared.dirs.open[dir].data.clone();
         let step = move || {
             while let Some(path) = paths.last() {
-                let is_gone = match is_urgent {
-                    true => data.remove(path).map(|()| true),
-                    false => data.remove_gradually(path),
+                let is_gone = if is_urgent {
+                    data.remove(path).map(|()| true)
+                } else {
+                    data.remove_gradually(path)
                 };
                 match is_gone {
                     Ok(false) => break,
@@ -115,9 +116,10 @@ impl RetentionChecks {
             Completion::FilesRemoved(dir, paths, Ok(()))
         };
         cx.disk.dirs[dir].deleted_files.is_removing = true;
-        match is_urgent {
-            true => cx.spawn(dir, Queue::Unordered, step),
-            false => cx.run_background(dir, REMOVAL_COST_BYTES, step),
+        if is_urgent {
+            cx.spawn(dir, Queue::Unordered, step)
+        } else {
+            cx.run_background(dir, REMOVAL_COST_BYTES, step)
         }
     }
 

@@ -67,7 +67,9 @@ impl BucketTraffic {
 pub(super) fn families(text: &mut Text, status: Option<&BucketStatus>) {
     let help = "1 while the bucket answers and belongs to this cluster. Absent without a bucket.";
     text.family("ringlog_bucket_usable", Kind::Gauge, help);
-    status.iter().for_each(|status| text.sample(&[], u8::from(status.is_usable)));
+    for status in &status {
+        text.sample(&[], u8::from(status.is_usable));
+    }
     let traffic = status.map(|status| status.traffic).unwrap_or_default();
     let by_kind = [
         (

@@ -12,8 +12,8 @@ pub(super) fn by_listener<'a>(
     let mut sums = BTreeMap::<String, ListenerFigures>::new();
     for (name, figures) in shards.flat_map(|shard| &shard.connections.by_listener) {
         let sum = sums.entry(name.clone()).or_default();
-        sum.opened = sum.opened + figures.opened;
-        sum.closed = sum.closed + figures.closed;
+        sum.opened += figures.opened;
+        sum.closed += figures.closed;
     }
     sums
 }

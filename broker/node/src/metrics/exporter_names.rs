@@ -30,5 +30,7 @@ const SECOND_NAMES: [(&str, &str); 12] = [
 
 /// Repeats the families that `text` has under their second names.
 pub(super) fn repeat(text: &mut Text) {
-    SECOND_NAMES.into_iter().for_each(|(original, name)| text.repeat(original, name));
+    for (original, name) in SECOND_NAMES {
+        text.repeat(original, name);
+    }
 }

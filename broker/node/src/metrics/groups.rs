@@ -235,7 +235,9 @@ fn partitions(text: &mut Text, listed: &Listed<'_>, room: usize) {
         for (id, topic, partition) in &all {
             let index = partition.0.to_string();
             let labels = [("consumergroup", *id), ("topic", topic), ("partition", &index)];
-            figure(partition).into_iter().for_each(|value| text.sample(&labels, value));
+            if let Some(value) = figure(partition) {
+                text.sample(&labels, value);
+            }
         }
     };
     let help = "The group's committed offset in the partition.";

@@ -94,7 +94,7 @@ impl Histogram {
             if count > 0.0 && rank <= count {
                 return lower + (upper - lower) * rank / count;
             }
-            rank = rank - count;
+            rank -= count;
             lower = upper;
         }
         0.0

@@ -28,7 +28,9 @@ const OF_EACH: [Gauge; 5] = [
 pub(super) fn write(text: &mut Text, dirs: &[LogDirFigures]) {
     for (name, help, value) in OF_EACH {
         text.family(name, Kind::Gauge, help);
-        dirs.iter().for_each(|dir| text.sample(&[("dir", &dir.path)], value(dir)));
+        for dir in dirs {
+            text.sample(&[("dir", &dir.path)], value(dir));
+        }
     }
     let online = dirs.iter().filter(|dir| dir.problem.is_none()).map(|dir| dir.space);
     let space = online.min_by_key(|it| (!it.is_full, it.available_bytes)).unwrap_or_default();

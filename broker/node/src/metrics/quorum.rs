@@ -79,7 +79,7 @@ impl Meter {
         it.voted = quorum.voted();
         let added = u64::try_from(end - self.end_offset.replace(end).unwrap_or(end)).unwrap_or(0);
         if !quorum.is_leader() {
-            it.fetched = it.fetched + added;
+            it.fetched += added;
             self.timed = None;
             return;
         }

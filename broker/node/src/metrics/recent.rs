@@ -41,7 +41,9 @@ impl Sample {
         let mut latencies = BTreeMap::new();
         for api in api::API_LIST {
             let mut sum = Histogram::default();
-            shards().for_each(|shard| sum.add(&shard.apis[api.key as usize].latency));
+            for shard in shards() {
+                sum.add(&shard.apis[api.key as usize].latency);
+            }
             latencies.extend((sum.count() > 0).then_some((api.name, sum)));
         }
         let quorum = status.controller.as_ref().map(|it| it.figures);

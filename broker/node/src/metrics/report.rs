@@ -275,7 +275,9 @@ fn topics(text: &mut Text, shards: &[Shard<'_>]) {
     let mut named: Vec<(&str, TopicCounters)> = by_name.into_iter().collect();
     if named.len() > TOPICS_MAX {
         let mut other = TopicCounters::default();
-        named.drain(TOPICS_MAX..).for_each(|(_, counters)| other.add(&counters));
+        for (_, counters) in named.drain(TOPICS_MAX..) {
+            other.add(&counters);
+        }
         named.push((OTHER, other));
     }
     type Figure = fn(&TopicCounters) -> u64;
@@ -734,7 +736,9 @@ fn disks(text: &mut Text, shards: &[Shard<'_>]) {
     );
     for (at, of) in DiskKindOf::ALL.into_iter().enumerate() {
         let mut sum = Histogram::default();
-        shards.iter().for_each(|shard| sum.add(&shard.figures.disk[at].latency));
+        for shard in shards {
+            sum.add(&shard.figures.disk[at].latency);
+        }
         text.histogram(&[("op", of.name())], &sum);
     }
 }

@@ -105,7 +105,9 @@ impl Peers {
 
     /// Brokers have registered, moved or been fenced.
     pub fn brokers_changed(&mut self, cx: &mut Context<'_>) {
-        self.by_id.iter_mut().for_each(|(id, peer)| peer.locate(cx, *id));
+        for (id, peer) in &mut self.by_id {
+            peer.locate(cx, *id);
+        }
     }
 
     /// Begins to copy a partition from `leader`. The follower of its last leader drops it by

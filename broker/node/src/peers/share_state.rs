@@ -139,7 +139,9 @@ impl Pool {
             is_needed &= !channel.sent.is_empty();
         }
         if self.channels.first().is_some_and(|it| it.link.is_down()) {
-            self.queued.drain(..).for_each(|failed| fail(cx, failed.call));
+            for failed in self.queued.drain(..) {
+                fail(cx, failed.call);
+            }
         }
     }
 }
@@ -172,7 +174,9 @@ impl Channel {
                 others.push(next);
             }
         }
-        others.into_iter().rev().for_each(|it| queued.push_front(it));
+        for it in others.into_iter().rev() {
+            queued.push_front(it);
+        }
         entries.sort_unstable_by_key(|(topic, index, _)| (*topic, *index));
         match entries[0].2 {
             StateRequest::Initialize { .. } => self.send::<Initialize>(cx, &group, entries),

@@ -107,7 +107,9 @@ impl<C: Call> Sender<C> {
                 self.link.send(cx.core, C::API, TIMEOUT, |_| C::request(&calls));
             }
         } else if self.link.is_down() {
-            self.queued.drain(..).for_each(|it| it.call.fail(cx));
+            for it in self.queued.drain(..) {
+                it.call.fail(cx);
+            }
         }
     }
 
@@ -120,7 +122,9 @@ impl<C: Call> Sender<C> {
                 .sent
                 .extract_if(.., |it| now < it.retries_until && it.call.is_early(&response));
             self.queued.splice(..0, early.map(|it| Queued { due_at: now + RETRY_BACKOFF, ..it }));
-            self.sent.drain(..).for_each(|it| it.call.answer(cx, &response));
+            for it in self.sent.drain(..) {
+                it.call.answer(cx, &response);
+            }
         }
     }
 
@@ -128,7 +132,9 @@ impl<C: Call> Sender<C> {
         if let Some(why) = self.link.closed(cx.core.now(), why) {
             tracing::debug!(api = C::API.name, why, "a connection to a broker has failed");
         }
-        self.sent.drain(..).for_each(|it| it.call.fail(cx));
+        for it in self.sent.drain(..) {
+            it.call.fail(cx);
+        }
     }
 }
 

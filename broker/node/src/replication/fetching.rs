@@ -106,7 +106,9 @@ impl Fetching {
     /// Gives the session up, and makes its partitions due.
     pub fn reset(&mut self, followed: &mut Followed) {
         self.lookups.clear();
-        self.session.reset().for_each(|of| followed.schedule.revisit(of));
+        for of in self.session.reset() {
+            followed.schedule.revisit(of);
+        }
     }
 
     /// Takes bytes from the leader.

@@ -122,7 +122,9 @@ impl Follower {
         }
         self.fetching.reset(&mut self.followed);
         if let Some(receiving) = self.receiving.take() {
-            receiving.receiver.partitions().for_each(|of| self.followed.schedule.revisit(of));
+            for of in receiving.receiver.partitions() {
+                self.followed.schedule.revisit(of);
+            }
             cx.counters.replication.links -= 1;
         }
     }

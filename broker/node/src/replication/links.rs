@@ -78,7 +78,9 @@ impl Links {
             };
             if owner.is_none() && matches!(entry.action, Action::Confirm { .. } | Action::Stop) {
                 // The topic was deleted. Its stream may still fill the window on any of the shards.
-                link.owners.iter().for_each(|it| by_owner.entry(*it).or_default().push(entry));
+                for it in &link.owners {
+                    by_owner.entry(*it).or_default().push(entry);
+                }
                 continue;
             }
             let owner = owner.unwrap_or(cx.world.shard);
@@ -151,6 +153,8 @@ fn send(cx: &mut Context<'_>, conn: ConnId, pushes: impl IntoIterator<Item = (Pu
         header.clear();
         push.encode(&mut header);
         cx.core.send(conn, &header);
-        slices.into_iter().for_each(|slice| cx.core.send_slice(conn, slice));
+        for slice in slices {
+            cx.core.send_slice(conn, slice);
+        }
     }
 }

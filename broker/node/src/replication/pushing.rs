@@ -103,7 +103,9 @@ impl Pushing {
         self.pusher.open(link, report.terms);
         for Entry { stream, action } in report.entries {
             let slot = slot_of(cx, stream.into());
-            slot.into_iter().for_each(|slot| cx.logs.touch(slot));
+            if let Ok(slot) = slot {
+                cx.logs.touch(slot);
+            }
             if let (Action::Verify, Ok(slot)) = (action, slot) {
                 cx.emit(Event::Verify(slot));
             }

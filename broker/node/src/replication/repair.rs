@@ -247,7 +247,9 @@ impl Repairs {
         };
         let Some((task, stage)) = next else { return };
         if repairable(cx, task.slot).is_none_or(|log| log.is_check_stale(&task.check)) {
-            self.link.iter_mut().for_each(|link| link.set_address(cx.core, None));
+            for link in &mut self.link {
+                link.set_address(cx.core, None);
+            }
             let offset = task.wanted.unwrap_or(task.check.offset());
             return self.continue_at(cx, task, offset);
         }

@@ -94,9 +94,10 @@ impl Post {
                 return Ok(Mail::Idle);
             }
         };
-        let originals = match mailbox.wants_copies {
-            true => originals(cx, hosted, fetches, &mut all)?,
-            false => Some(Vec::new()),
+        let originals = if mailbox.wants_copies {
+            originals(cx, hosted, fetches, &mut all)?
+        } else {
+            Some(Vec::new())
         };
         let Some(originals) = originals else { return Ok(Mail::Reading) };
         let topic = cx.world.topics.with_id(hosted.name.topic).ok_or("the topic is gone")?;

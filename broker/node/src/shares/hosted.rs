@@ -207,9 +207,9 @@ impl Hosted {
         let line = "internal error in a share partition. Please report this";
         tracing::error!(group, topic, partition = self.name.partition, why, "{line}");
         self.stage = Stage::Broken { until_ms: now_ms + BROKEN_MS };
-        self.unconfirmed
-            .drain(..)
-            .for_each(|(_, entry_id)| entry_id.acknowledged(cx, Some(BROKEN)));
+        for (_, entry_id) in self.unconfirmed.drain(..) {
+            entry_id.acknowledged(cx, Some(BROKEN));
+        }
         self.wake_first(cx);
     }
 
@@ -234,7 +234,9 @@ impl Hosted {
     pub fn wake_first(&mut self, cx: &mut Context<'_>) {
         if self.is_backlog_awaited && !self.may_have_backlog(cx) {
             self.is_backlog_awaited = false;
-            self.queue.iter().for_each(|entry_id| entry_id.wake(cx));
+            for entry_id in &self.queue {
+                entry_id.wake(cx);
+            }
         } else if let Some(&first) = self.queue.front()
             && !self.is_woken
             && (self.stage.error().is_some() || self.next_offset(cx).is_some())
@@ -320,9 +322,10 @@ impl Hosted {
             let bytes = take_batches(&fetched.slices, from, portion);
             budget.has_records |= bytes > 0;
             budget.bytes_missing = budget.bytes_missing.saturating_sub(bytes);
-            budget.bytes_left = match is_cut && budget.has_records {
-                true => 0,
-                false => budget.bytes_left.saturating_sub(bytes),
+            budget.bytes_left = if is_cut && budget.has_records {
+                0
+            } else {
+                budget.bytes_left.saturating_sub(bytes)
             };
             self.count(cx, &fetched, bytes as u64);
         }

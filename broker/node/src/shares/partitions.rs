@@ -66,9 +66,10 @@ fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
     match cx.world.place(of) {
         Some(Place::Leader(slot)) if cx.logs.get(slot).is_some_and(|it| !it.deleted) => {
             let partition = &cx.logs.get(slot).expect("it was just found").partition;
-            match partition.log.is_failed() {
-                true => Err(ErrorCode::KafkaStorageError),
-                false => partition.check_epoch(-1).map(|()| slot),
+            if partition.log.is_failed() {
+                Err(ErrorCode::KafkaStorageError)
+            } else {
+                partition.check_epoch(-1).map(|()| slot)
             }
         }
         Some(Place::Failed) => Err(ErrorCode::KafkaStorageError),
@@ -147,11 +148,12 @@ impl SharePartitions {
                 self.by_log.remove(&hosted.slot);
             }
         }
-        hosted
-            .unconfirmed
-            .iter()
-            .for_each(|(_, entry_id)| entry_id.acknowledged(cx, Some(refusal)));
-        hosted.queue.iter().for_each(|entry_id| entry_id.wake(cx));
+        for (_, entry_id) in &hosted.unconfirmed {
+            entry_id.acknowledged(cx, Some(refusal));
+        }
+        for entry_id in &hosted.queue {
+            entry_id.wake(cx);
+        }
     }
 
     /// Does what a change of a share partition may have made due.
@@ -335,7 +337,9 @@ impl SharePartitions {
             portion.queue = waits.then_some(key);
         }
         cx.post(from, ShareMessage::Visited(visit).into());
-        changed.into_iter().for_each(|key| self.settle(cx, key));
+        for key in changed {
+            self.settle(cx, key);
+        }
     }
 
     /// Takes a fetch, given by its shard and key, out of these queues.

@@ -337,7 +337,9 @@ impl ShareRequests {
             let Some(pending) = self.pending.get_mut(key) else { continue };
             self.deadlines.remove(&(pending.deadline, key));
             pending.deadline = cx.core.now();
-            pending.fetch.iter_mut().for_each(|fetch| fetch.to_visit.clear());
+            for fetch in &mut pending.fetch {
+                fetch.to_visit.clear();
+            }
             self.proceed(cx, key);
         }
     }
@@ -499,7 +501,9 @@ fn leave_queues(
 ) {
     let mut by_shard = ByShard::default();
     for (shard, queue) in queues {
-        queue.into_iter().for_each(|queue| by_shard.push(shard, queue));
+        if let Some(queue) = queue {
+            by_shard.push(shard, queue);
+        }
     }
     for (shard, queues) in by_shard.into_groups() {
         cx.post(shard, ShareMessage::Leave { request, queues }.into());

@@ -48,7 +48,9 @@ pub fn start(cx: &mut Context<'_>) {
             ended(cx, download, Err(Fault::Unavailable(error)));
             continue;
         }
-        rate.into_iter().for_each(|rate| throttle.record(now_ms, bytes, rate));
+        if let Some(rate) = rate {
+            throttle.record(now_ms, bytes, rate);
+        }
         cx.counters.tier_reads.requests += 1;
         cx.ask_bucket(download.request(), move |answer| {
             let is_missing = matches!(answer, Err(BucketError::NotFound));

@@ -117,9 +117,10 @@ pub fn search(cx: &mut Context<'_>, slot: Key, target: i64, from: i64) -> Result
             // If an open transaction hides that record, the search finds nothing, as in Kafka.
             let local = log.max_timestamp(log.local_start_offset(), partition.high_watermark());
             let local = local.unwrap_or(-1);
-            match is_remote {
-                true => with_source(cx, slot, |cache, it| cache.max_timestamp(it, from, local))?,
-                false => local,
+            if is_remote {
+                with_source(cx, slot, |cache, it| cache.max_timestamp(it, from, local))?
+            } else {
+                local
             }
         }
         _ => return upload_offset(cx, slot, target == LATEST_TIERED).map(Step::Offset),
@@ -127,9 +128,10 @@ pub fn search(cx: &mut Context<'_>, slot: Key, target: i64, from: i64) -> Result
     if target < 0 {
         return Ok(Step::Offset(None));
     }
-    let batch = match is_remote {
-        true => with_source(cx, slot, |cache, it| cache.batch_for_timestamp(it, target, from))?,
-        false => None,
+    let batch = if is_remote {
+        with_source(cx, slot, |cache, it| cache.batch_for_timestamp(it, target, from))?
+    } else {
+        None
     };
     Ok(batch.map_or(Step::Local(target), |batch| Step::Batch(target, batch)))
 }
@@ -147,8 +149,9 @@ fn upload_offset(cx: &Context<'_>, slot: Key, wants_last: bool) -> Result<Option
         (_, false) => return Err(Blocked::Loading),
     };
     let pending = manifest.end_offset.max(partition.earliest_offset());
-    Ok(match wants_last {
-        true => manifest.last_uploaded,
-        false => (pending < partition.log.end_offset()).then_some(pending),
+    Ok(if wants_last {
+        manifest.last_uploaded
+    } else {
+        (pending < partition.log.end_offset()).then_some(pending)
     })
 }

@@ -215,7 +215,9 @@ impl TieredReplicas {
             cx.emit(Event::Advanced(slot, advanced));
             cx.logs.touch(slot);
         }
-        requests.into_iter().for_each(|request| self.send(cx, slot, request, 0));
+        for request in requests {
+            self.send(cx, slot, request, 0);
+        }
         let Some(tier) = tier_in(cx, slot) else { return };
         if tier.is_uploading() && !was_uploading && !self.uploading.contains(&slot) {
             self.uploading.push_back(slot);

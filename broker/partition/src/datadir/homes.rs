@@ -185,7 +185,9 @@ mod tests {
     #[test]
     fn a_directory_that_was_asked_for_is_chosen_only_if_it_is_a_candidate() {
         let mut homes = Homes::new(3, 1);
-        (0..3).for_each(|index| homes.prefer("t", index, 2));
+        for index in 0..3 {
+            homes.prefer("t", index, 2);
+        }
         assert_eq!(homes.choose(partition(0), "t", 0, &[0, 1, 2]), Some(2));
         assert_eq!(homes.choose(partition(1), "t", 0, &[]), None);
         assert_eq!(homes.choose(partition(1), "t", 0, &[0, 1, 2]), Some(2));

@@ -124,17 +124,23 @@ fn our_own_words_are_read_strictly() {
 fn formatting_cut_anywhere_is_begun_again() {
     let steps = format_steps(NOW_MS, &node(), "cluster");
     let mut whole = Dir::of(&[".lock"]);
-    steps.iter().for_each(|step| whole.carry_out(step));
+    for step in &steps {
+        whole.carry_out(step);
+    }
     assert_eq!(whole.classify(), Ok(Kind::Ours));
     for cut in 0..steps.len() {
         for half in [false, true] {
             let mut dir = Dir::of(&[".lock"]);
-            steps[..cut].iter().for_each(|step| dir.carry_out(step));
+            for step in &steps[..cut] {
+                dir.carry_out(step);
+            }
             if half {
                 dir.half(&steps[cut]);
             }
             assert_eq!(dir.classify(), Ok(Kind::Blank), "cut at {cut}, half {half}");
-            steps.iter().for_each(|step| dir.carry_out(step));
+            for step in &steps {
+                dir.carry_out(step);
+            }
             assert_eq!(dir, whole, "cut at {cut}, half {half}");
         }
     }
@@ -169,7 +175,9 @@ fn the_files_of_formatting() {
         ]
     );
     let mut dir = Dir::default();
-    steps.iter().for_each(|step| dir.carry_out(step));
+    for step in &steps {
+        dir.carry_out(step);
+    }
     let size = |path: &str| dir.file(path).expect("written").len();
     // Kafka's files have the same sizes.
     assert_eq!(size("__cluster_metadata-0/00000000000000000000-0000000000.checkpoint"), 241);

@@ -200,7 +200,9 @@ mod tests {
         let of_eve = ("new", Uuid::ZERO, &eve);
         let mut unknown = UnknownPartitions::default();
         let first = batch(7, 0, 0);
-        (0..PRODUCERS_MAX as i32).for_each(|index| unknown.refused(of_eve, index, &first, 0));
+        for index in 0..PRODUCERS_MAX as i32 {
+            unknown.refused(of_eve, index, &first, 0);
+        }
         assert_eq!(unknown.count, PRODUCERS_MAX / 2);
         unknown.refused(of_bob, 0, &first, 1);
         assert!(unknown.is_overtaking(of_bob, 0, &batch(7, 0, 1)));

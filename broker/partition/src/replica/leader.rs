@@ -280,9 +280,10 @@ impl<M: Memory> Partition<M> {
 
     /// The offset below which records may be pushed to followers.
     pub(super) fn pushable_offset(&self) -> i64 {
-        match self.log.unwritten_bytes() <= UNWRITTEN_PUSHED_BYTES_MAX {
-            true => self.log.end_offset(),
-            false => self.log.written_offset(),
+        if self.log.unwritten_bytes() <= UNWRITTEN_PUSHED_BYTES_MAX {
+            self.log.end_offset()
+        } else {
+            self.log.written_offset()
         }
     }
 
@@ -404,7 +405,7 @@ impl<M: Memory> Partition<M> {
         let State::Leader(leader) = &mut self.state else { return None };
         let followers = leader.proposed.as_ref().filter(|_| !leader.is_sent)?.clone();
         leader.is_sent = true;
-        leader.attempts = leader.attempts + 1;
+        leader.attempts += 1;
         let Leader { epoch: leader_epoch, partition_epoch, attempts: attempt, .. } = *leader;
         Some(IsrChange { leader_epoch, partition_epoch, followers, attempt })
     }
@@ -436,7 +437,9 @@ impl<M: Memory> Partition<M> {
             && let Ok(ReadPlan::Memory { slices, .. }) =
                 self.log.read(from, leader.pushed_offset, u32::MAX as usize, true)
         {
-            slices.iter().for_each(|slice| leader.unwritten.extend_from_slice(slice.as_ref()));
+            for slice in &slices {
+                leader.unwritten.extend_from_slice(slice.as_ref());
+            }
             from = ringlog_wire::batch::end_offset(slices.iter().map(AsRef::as_ref))
                 .expect("a read returns whole batches");
         }

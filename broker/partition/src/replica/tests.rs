@@ -53,7 +53,9 @@ impl Bench {
             base_sequence: sequence,
             ..BatchOptions::default()
         });
-        (0..count).for_each(|_| builder.push(1000, None, Some(b"v"), &[]));
+        for _ in 0..count {
+            builder.push(1000, None, Some(b"v"), &[]);
+        }
         let bytes = builder.finish();
         let (batch, _) = Batch::parse(&bytes).expect("a good batch");
         self.partition.append(1000, &mut self.memory, &batch)
@@ -64,7 +66,9 @@ impl Bench {
         loop {
             let mut ops = Vec::new();
             self.partition.log.take_ops(&mut ops);
-            ops.into_iter().for_each(|op| self.disk.submit(op));
+            for op in ops {
+                self.disk.submit(op);
+            }
             match self.disk.step() {
                 Some(done) => self.partition.log.done(done),
                 None => return,
@@ -340,9 +344,9 @@ fn a_failed_write_is_told_to_all_and_latches() {
     bench.settle();
     bench.advance();
     let next = bench.disk.ops_count();
-    (next..next + 9).for_each(|op| {
+    for op in next..next + 9 {
         bench.disk.inject(FaultPoint::Op(op), Fault::Fail(DiskErrorKind::NoSpace));
-    });
+    }
     bench.append(1, 1).expect("appended");
     bench.partition.wait(Acks::Leader, 2, waiter(0));
     bench.partition.wait(Acks::All, 2, waiter(1));

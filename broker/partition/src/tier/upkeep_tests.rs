@@ -47,7 +47,9 @@ fn with_topic(mut image: Image, settings: &[&str]) -> Image {
     let mut topic = TopicImage { name: "t".into(), id: TOPIC, partitions: Default::default() };
     topic.partitions.insert(0, PartitionImage::single(1, 5));
     image.topics.insert(TOPIC, Arc::new(topic));
-    settings.iter().for_each(|name| image.set_config(RESOURCE_TOPIC, "t", name, Some("true")));
+    for name in settings {
+        image.set_config(RESOURCE_TOPIC, "t", name, Some("true"));
+    }
     image
 }
 
@@ -85,7 +87,9 @@ fn an_empty_bucket_is_taken_whichever_request_fails() {
         let mut bucket = MemoryBucket { failure: Some(failure), ..Default::default() };
         let mut ownership = start(&image, &mut bucket);
         assert_eq!(ownership.problem(), None, "{failure:?}");
-        (1..3).for_each(|at| check(&mut ownership, &view(&image, at), &mut bucket));
+        for at in 1..3 {
+            check(&mut ownership, &view(&image, at), &mut bucket);
+        }
         assert_eq!((ownership.generation(), ownership.problem()), (Some(1), None), "{failure:?}");
         assert_eq!(Vec::from_iter(bucket.list("")), ["cluster", "members"], "{failure:?}");
     }
@@ -97,7 +101,9 @@ fn an_outage_is_reported_and_keeps_the_generation() {
     let mut bucket = MemoryBucket::default();
     let mut ownership = start(&image, &mut bucket);
     bucket.is_down = true;
-    (1..4).for_each(|at| check(&mut ownership, &view(&image, at), &mut bucket));
+    for at in 1..4 {
+        check(&mut ownership, &view(&image, at), &mut bucket);
+    }
     assert!(matches!(ownership.problem(), Some(OwnerProblem::Bucket(_))));
     bucket = MemoryBucket::default();
     check(&mut ownership, &view(&image, 4), &mut bucket);

@@ -251,9 +251,12 @@ impl Combination<'_> {
         };
         let visit =
             Visit { address: setup.address(), folder: folder.path(), only: &self.clients.only };
-        let mut reported = self.run_programs(|program| match program.command.is_empty() {
-            true => kcat::run(self.clients.kafka, &visit),
-            false => program::run(program, &visit),
+        let mut reported = self.run_programs(|program| {
+            if program.command.is_empty() {
+                kcat::run(self.clients.kafka, &visit)
+            } else {
+                program::run(program, &visit)
+            }
         });
         server.check_alive()?;
         note("kcat -L", brokers_shown(&setup));

@@ -80,10 +80,8 @@ pub struct Load<'a> {
 
 /// Runs the experiment. Returns an error if a check failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let kind = match arguments.kafka {
-        true => Kind::Kafka,
-        false => Kind::Ringlog { shards: arguments.shards },
-    };
+    let kind =
+        if arguments.kafka { Kind::Kafka } else { Kind::Ringlog { shards: arguments.shards } };
     let folder = TemporaryFolder::new(place.work(), "crash")?;
     let setup =
         Setup { arguments: &["--io", &arguments.io], ..Setup::new(place, kind, folder.path()) };

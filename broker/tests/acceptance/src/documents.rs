@@ -115,9 +115,10 @@ impl Terminal {
         let from = fs::metadata(&self.output)?.len() as usize;
         let is_server = is_server(commands);
         let input = self.shell.stdin.as_mut().ok_or("the terminal is closed")?;
-        match is_server {
-            true => writeln!(input, "exec {commands}")?,
-            false => writeln!(input, "{{ {commands}\n}} </dev/null\necho '{BLOCK_DONE}'")?,
+        if is_server {
+            writeln!(input, "exec {commands}")?;
+        } else {
+            writeln!(input, "{{ {commands}\n}} </dev/null\necho '{BLOCK_DONE}'")?;
         }
         loop {
             let has_ended = self.shell.try_wait()?.is_some();
@@ -145,9 +146,10 @@ impl Terminal {
         self.signal("INT")?;
         let status = self.shell.wait()?;
         let output = process::tail(&fs::read_to_string(&self.output)?);
-        match status.success() && output.contains("stopped cleanly") {
-            true => Ok(()),
-            false => Err(format!("the server ended with {status}:\n{output}").into()),
+        if status.success() && output.contains("stopped cleanly") {
+            Ok(())
+        } else {
+            Err(format!("the server ended with {status}:\n{output}").into())
         }
     }
 }

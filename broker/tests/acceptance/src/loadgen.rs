@@ -163,6 +163,8 @@ fn beside_java(
         promises.row(&format!("messages per {unit}"), found, "within 25 %".into(), is_near);
     }
     let latencies = text.lines().chain(report.lines()).filter_map(|it| it.split_once(" latency: "));
-    latencies.for_each(|(what, found)| promises.note(what, found.into()));
+    for (what, found) in latencies {
+        promises.note(what, found.into());
+    }
     server.stop()
 }

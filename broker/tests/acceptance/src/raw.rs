@@ -28,7 +28,9 @@ pub fn api_versions(correlation_id: i32) -> Vec<u8> {
 pub fn produce(topic: &str, partition: i32, records: usize, bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     let value = vec![b'.'; bytes];
-    (0..records).for_each(|_| builder.push(0, None, Some(&value), &[]));
+    for _ in 0..records {
+        builder.push(0, None, Some(&value), &[]);
+    }
     let request = requests::produce(topic, [(partition, builder.finish())], 1, 30_000);
     frame(&produce::API, PRODUCE_VERSION, 1, &request)
 }

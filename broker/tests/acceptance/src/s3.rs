@@ -160,9 +160,12 @@ fn curl() -> Command {
 /// The objects with records below a store's folder, sorted. Their names end with `.log`, both in
 /// Ringlog's bucket and in the store of Apache Kafka's test plugin.
 pub fn record_objects(folder: &Path) -> Vec<PathBuf> {
-    let below = |path: PathBuf| match path.extension().is_some_and(|it| it == "log") {
-        true => vec![path],
-        false => record_objects(&path),
+    let below = |path: PathBuf| {
+        if path.extension().is_some_and(|it| it == "log") {
+            vec![path]
+        } else {
+            record_objects(&path)
+        }
     };
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut objects: Vec<_> = entries.flat_map(|entry| below(entry.path())).collect();

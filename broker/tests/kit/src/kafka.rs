@@ -156,9 +156,10 @@ impl Kafka {
             format.args(["format", "-t", CLUSTER_ID, "-c", &settings]);
             process::output_of(format.args((ports.len() == 1).then_some("--standalone")))?;
         }
-        let mut command = match self.is_measured {
-            true => broker_words(ports.len() as u64)?,
-            false => ["java"].into_iter().chain(SHORT_RUN_FLAGS).map(String::from).collect(),
+        let mut command = if self.is_measured {
+            broker_words(ports.len() as u64)?
+        } else {
+            ["java"].into_iter().chain(SHORT_RUN_FLAGS).map(String::from).collect()
         };
         command.push("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn".into());
         // Kafka reads signing keys only from the addresses that this property lists.

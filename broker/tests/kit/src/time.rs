@@ -40,8 +40,7 @@ pub fn wait_until(
     what: &str,
     mut condition: impl FnMut() -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
-    eventually(|| match condition()? {
-        true => Ok(()),
-        false => Err(format!("timed out waiting until {what}").into()),
+    eventually(|| {
+        if condition()? { Ok(()) } else { Err(format!("timed out waiting until {what}").into()) }
     })
 }

@@ -84,7 +84,7 @@ impl Consumer {
         Failure::of(response.error_code)?;
         if response.session_id != 0 {
             session.id = response.session_id;
-            session.epoch = session.epoch + 1;
+            session.epoch += 1;
             self.sessions.insert(port, session);
         }
         for topic in &response.responses {

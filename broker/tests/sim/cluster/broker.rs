@@ -56,7 +56,9 @@ pub fn log_dir(disk: usize) -> String {
 pub fn add_queue(brokers: &[Broker], history: &mut History) {
     history.add_queue();
     let settings = worker::draw_settings();
-    brokers.iter().for_each(|it| it.flags.borrow_mut().set.extend_from_slice(&settings));
+    for it in brokers {
+        it.flags.borrow_mut().set.extend_from_slice(&settings);
+    }
 }
 
 impl Broker {

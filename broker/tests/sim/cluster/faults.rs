@@ -92,9 +92,10 @@ const BIT_ROT_PERCENT: u64 = 15;
 
 /// Chooses the kinds of faults for one cluster.
 pub fn draw() -> Vec<Fault> {
-    match sim::random().percent(BIT_ROT_PERCENT) {
-        true => FAULTS_WITH_BIT_ROT.into(),
-        false => draw_from(&FAULTS),
+    if sim::random().percent(BIT_ROT_PERCENT) {
+        FAULTS_WITH_BIT_ROT.into()
+    } else {
+        draw_from(&FAULTS)
     }
 }
 
@@ -126,7 +127,9 @@ pub async fn inject(cluster: &Rc<Cluster>, faults: &[Fault], until: Duration) {
     while Rc::strong_count(&running) > 1 {
         sim::sleep(Duration::from_millis(200)).await;
     }
-    cluster.brokers.iter().for_each(|broker| broker.machine.cancel_crash());
+    for broker in &cluster.brokers {
+        broker.machine.cancel_crash();
+    }
 }
 
 /// Injects a fault shortly after the next beat, and returns when the fault is over.
@@ -258,9 +261,10 @@ async fn fail_flushes(cluster: &Cluster, broker: &Broker, span: Duration, random
     sim::sleep(if is_hasty { NOTICE_SPAN } else { span }).await;
     broker.machine.fail_disk(DiskFault::Flush, 0, Duration::ZERO);
     set_damaged(broker.machine.crashes());
-    match broker.is_up() && random.percent(50) {
-        true => broker.stop().await,
-        false => broker.crash(Crash::Kill),
+    if broker.is_up() && random.percent(50) {
+        broker.stop().await
+    } else {
+        broker.crash(Crash::Kill)
     }
 }
 

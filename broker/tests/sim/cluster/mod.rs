@@ -82,7 +82,9 @@ impl Cluster {
         broker::add_queue(&self.brokers, &mut history);
         let queue = history.queue();
         queue.configured = self.brokers.iter().map(|it| it.address.port()).collect();
-        worker::group_settings(queue).into_iter().for_each(|it| controller.write_lasting(it));
+        for it in worker::group_settings(queue) {
+            controller.write_lasting(it);
+        }
         controller.commit();
     }
 

@@ -48,7 +48,9 @@ fn tell(setup: Setup, running: i32, story: impl AsyncFnOnce(Story) + 'static) {
             }
         }
         let it = Story { cluster: Nodes::new(nodes) };
-        (1..=running).for_each(|id| it.start(id));
+        for id in 1..=running {
+            it.start(id);
+        }
         it.await_metadata(1, "all brokers run", |it| it.brokers.len() == running as usize).await;
         story(it).await;
     });
@@ -164,7 +166,9 @@ fn a_cluster_survives_the_loss_of_the_rack_with_its_active_controller() {
         let outage = seconds(15);
         let began = sim::elapsed();
         for node in &lost {
-            others.iter().for_each(|it| sim::partition(node.machine.ip(), it.machine.ip(), outage));
+            for it in &others {
+                sim::partition(node.machine.ip(), it.machine.ip(), outage);
+            }
             node.crash(Crash::PowerLoss);
         }
         story.write_to_all(via, &mut offsets).await;
@@ -174,7 +178,9 @@ fn a_cluster_survives_the_loss_of_the_rack_with_its_active_controller() {
 
         sim::sleep((began + outage).saturating_sub(sim::elapsed())).await;
         took("the rest of the outage");
-        lost.iter().for_each(|node| story.start(node.id));
+        for node in &lost {
+            story.start(node.id);
+        }
         story.await_metadata(via, "the rack is in sync again", is_in_sync).await;
         took("the rack returns and is in sync");
         story.write_to_all(active, &mut offsets).await;
@@ -189,12 +195,16 @@ fn three_new_brokers_get_their_share_although_the_controller_dies() {
         tell(Setup { brokers: 6, settings, ..Setup::DEFAULT }, 3, async move |story| {
             let mut offsets = story.create_partitions(24).await;
             story.write_to_all(1, &mut offsets).await;
-            (4..=6).for_each(|id| story.start(id));
+            for id in 4..=6 {
+                story.start(id);
+            }
             story.await_metadata(1, "they have joined", |it| it.brokers.len() == 6).await;
             if has_moves_begun {
                 // Their disks hold the moves up.
                 sim::sleep(seconds(8)).await;
-                (4..=6).for_each(|id| story.node(id).machine.stall_disk(seconds(5)));
+                for id in 4..=6 {
+                    story.node(id).machine.stall_disk(seconds(5));
+                }
                 story.await_metadata(1, "the moves begin", |it| !is_in_sync(it)).await;
             }
             let (active, via) = story.victim(true).await;

@@ -47,7 +47,9 @@ impl Story {
         self.cluster.nodes.iter().for_each(Broker::wipe);
         self.run_alone(None).await;
         let backup = self.node(1).copy_files();
-        (1..=3).for_each(|id| self.start(id));
+        for id in 1..=3 {
+            self.start(id);
+        }
         self.cluster.heal().await;
         self.create("t", 3, 3).await;
         self.write_everywhere(1).await;
@@ -104,7 +106,9 @@ fn a_majority_that_starts_beside_a_running_restored_voter_keeps_its_records() {
         story.grow_and_restore().await;
         let ends = story.offsets(LATEST).await;
         sim::sleep(seconds(2)).await;
-        [2, 3].into_iter().for_each(|id| story.node(id).crash(Crash::Kill));
+        for id in [2, 3] {
+            story.node(id).crash(Crash::Kill);
+        }
         let snapshots = "metadata.log.max.record.bytes.between.snapshots=500";
         story.node(1).flags.borrow_mut().set.push(snapshots.into());
         for topic in [None, None, Some("a"), Some("b")] {
@@ -178,7 +182,9 @@ fn intact_replicas_do_not_truncate_to_a_restored_one_that_returns_last() {
         story.cluster.heal().await;
         story.write_everywhere(1).await;
         let ends = story.offsets(LATEST).await;
-        story.cluster.nodes.iter().for_each(|node| node.crash(Crash::Kill));
+        for node in &story.cluster.nodes {
+            node.crash(Crash::Kill);
+        }
         story.restore(3, &backup);
         story.start(1);
         story.start_and_wait(2).await;
@@ -195,8 +201,12 @@ fn deleted_records_stay_deleted_after_a_crash_of_all_nodes() {
         for (index, leader) in (0..).zip(story.leaders().await) {
             assert_eq!(story.connect(leader).delete_records("t", index, 1).await, Ok(()));
         }
-        story.cluster.nodes.iter().for_each(|node| node.crash(Crash::Kill));
-        (1..=3).for_each(|id| story.start(id));
+        for node in &story.cluster.nodes {
+            node.crash(Crash::Kill);
+        }
+        for id in 1..=3 {
+            story.start(id);
+        }
         sim::sleep(seconds(5)).await;
         story.cluster.heal().await;
         assert_eq!(story.offsets(EARLIEST).await, [1; 3]);

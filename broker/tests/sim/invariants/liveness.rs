@@ -92,9 +92,10 @@ pub async fn eventually<T>(
 
 /// Succeeds if only the latest update of each key and the few newest ones are left.
 async fn is_compacted(client: &mut Client) -> Outcome {
-    match table::update_and_scan(client).await? <= table::KEYS + 3 {
-        true => Ok(()),
-        false => Err(Failure::Code(ErrorCode::RequestTimedOut)),
+    if table::update_and_scan(client).await? <= table::KEYS + 3 {
+        Ok(())
+    } else {
+        Err(Failure::Code(ErrorCode::RequestTimedOut))
     }
 }
 

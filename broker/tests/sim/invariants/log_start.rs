@@ -53,9 +53,12 @@ pub fn check(history: &History) {
 
 /// The DeleteRecords requests that may have reached the partition.
 fn deletions<'a>(history: &'a History, of: &Partition) -> impl Iterator<Item = &'a RecordDeletion> {
-    history.record_deletions.iter().filter(move |it| match it.is_topic_certain {
-        true => it.partition == *of,
-        false => (it.partition.topic, it.partition.index) == (of.topic, of.index),
+    history.record_deletions.iter().filter(move |it| {
+        if it.is_topic_certain {
+            it.partition == *of
+        } else {
+            (it.partition.topic, it.partition.index) == (of.topic, of.index)
+        }
     })
 }
 

@@ -43,7 +43,9 @@ pub fn check(history: &History) {
                 "queue: the transaction of {delivery:?} is not committed"
             );
             let earlier = by_record.entry((delivery.partition, delivery.offset)).or_default();
-            earlier.iter().for_each(|it| check_repeat(history, queue, it, delivery));
+            for it in earlier.iter() {
+                check_repeat(history, queue, it, delivery);
+            }
             earlier.push(delivery);
         }
     }

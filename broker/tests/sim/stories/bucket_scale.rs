@@ -43,7 +43,9 @@ fn long_deletions_in_many_partitions_do_not_hold_up_an_upload() {
     tell(ONE, async |story| {
         let all = create_wide(&story, 40).await;
         story.stop(1).await;
-        all.iter().for_each(|keys| plant_orphans(&story, keys, 100));
+        for keys in &all {
+            plant_orphans(&story, keys, 100);
+        }
         let near = story.bucket().latency.replace(DISTANT);
         story.start(1).await;
         story.wait_until("the deletions have begun", || count_objects(&story, &all) < 3900).await;
@@ -64,7 +66,9 @@ fn the_disk_is_freed_while_hundreds_of_deletions_wait() {
     tell(ONE, async |story| {
         let all = create_wide(&story, 400).await;
         story.stop(1).await;
-        all.iter().for_each(|keys| plant_orphans(&story, keys, 10));
+        for keys in &all {
+            plant_orphans(&story, keys, 10);
+        }
         story.bucket().latency.set(DISTANT);
         story.start(1).await;
         sim::sleep(seconds(40)).await;

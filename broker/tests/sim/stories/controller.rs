@@ -118,7 +118,9 @@ impl Story {
             return model.decide(|controller| {
                 let id = controller.add_topic(name);
                 controller.configure(name, settings);
-                lists.iter().for_each(|replicas| controller.add_partition(id, replicas.to_vec()));
+                for replicas in lists {
+                    controller.add_partition(id, replicas.to_vec());
+                }
             });
         }
         let mut request = requests::create_topic(name, -1, -1, settings.iter().copied());

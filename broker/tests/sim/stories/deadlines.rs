@@ -71,7 +71,9 @@ fn thousands_of_questions_that_waited_are_answered() {
         let mut clients: Vec<_> = (0..62).map(|_| story.connect(1)).collect();
         let question = DescribeQuorumRequest { topics: Vec::new() };
         for client in &mut clients {
-            (0..64).for_each(|_| client.send(&describe_quorum::API, 2, &question));
+            for _ in 0..64 {
+                client.send(&describe_quorum::API, 2, &question);
+            }
         }
         for client in &mut clients {
             for _ in 0..64 {

@@ -16,9 +16,10 @@ pub type Files = BTreeMap<String, Vec<u8>>;
 fn read_all(data: &DataDir, dir: &str, files: &mut Files) {
     for entry in data.list(dir).expect("no fault strikes") {
         let path = format!("{dir}{}", entry.name);
-        match entry.is_dir {
-            true => read_all(data, &format!("{path}/"), files),
-            false => drop(files.insert(path.clone(), data.read_file(&path).expect("it is there"))),
+        if entry.is_dir {
+            read_all(data, &format!("{path}/"), files)
+        } else {
+            drop(files.insert(path.clone(), data.read_file(&path).expect("it is there")))
         }
     }
 }
@@ -41,7 +42,9 @@ impl Broker {
     pub fn restore_files(&self, files: &Files) {
         let present = self.copy_files();
         self.in_data_dir(|data| {
-            present.keys().for_each(|path| data.remove(path).expect("it is there"));
+            for path in present.keys() {
+                data.remove(path).expect("it is there");
+            }
             for (path, bytes) in files {
                 if let Some((dir, _)) = path.split_once('/') {
                     data.create_dir(dir)

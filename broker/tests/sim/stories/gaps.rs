@@ -83,7 +83,9 @@ fn a_consumer_gets_the_records_of_a_missing_or_empty_segment() {
             story.start(1).await;
             story.wait_for_isr("orders", &[1, 2, 3]).await;
             assert_eq!(aborted(&story).await, [3]);
-            (1..=3).for_each(|id| assert_eq!(story.stored(id, "orders-0"), ALL));
+            for id in 1..=3 {
+                assert_eq!(story.stored(id, "orders-0"), ALL);
+            }
             assert_problems(&story, 1, &[]).await;
         });
     }
@@ -172,7 +174,9 @@ fn a_log_without_its_first_segment_and_its_epochs_stays_offline_until_the_operat
             story.start(id).await;
         }
         sim::sleep(seconds(30)).await;
-        (2..=3).for_each(|id| assert_eq!(story.stored(id, "orders-0"), ALL));
+        for id in 2..=3 {
+            assert_eq!(story.stored(id, "orders-0"), ALL);
+        }
         assert_logged(&log.take(), &["ERROR", "segments before offset 2 may be lost"]);
 
         story.stop(1).await;

@@ -123,7 +123,9 @@ fn two_stalled_disks_of_three_leave_only_the_isrs_that_can_do_without_them() {
             }
             sim::sleep(seconds(2)).await;
             let before = story.partitions("strict");
-            (1..=2).for_each(|id| story.broker(id).machine.stall_disk(seconds(10)));
+            for id in 1..=2 {
+                story.broker(id).machine.stall_disk(seconds(10));
+            }
             assert!(story.wait_for_isr("lax", &[3]).await < seconds(9));
             assert!(story.produce("strict", "second").await < seconds(7));
             story.wait_for_isr("lax", &[1, 2, 3]).await;

@@ -137,9 +137,10 @@ fn a_frozen_or_failing_disk_costs_only_its_own_leaderships() {
             story.create_on("lucky", &[1, 2, 3], 2).await;
             let disk = story.broker(1).machine.disk(1);
             let until = sim::elapsed() + seconds(60);
-            match is_frozen {
-                true => disk.stall(seconds(60)),
-                false => disk.fail(DiskFault::Write, 100, seconds(60)),
+            if is_frozen {
+                disk.stall(seconds(60));
+            } else {
+                disk.fail(DiskFault::Write, 100, seconds(60));
             }
             let writer = story.clone();
             sim::spawn(async move { _ = writer.produce("unlucky", "second").await });

@@ -231,7 +231,9 @@ impl Story {
 
     /// Cuts the network between all brokers and all controllers for `span`.
     pub fn cut_off_controllers(&self, span: Duration) {
-        self.cluster.brokers().iter().for_each(|broker| self.cut_off(broker, span));
+        for broker in self.cluster.brokers() {
+            self.cut_off(broker, span);
+        }
     }
 
     fn cut_off(&self, broker: &Broker, span: Duration) {

@@ -69,7 +69,9 @@ fn fetches_that_wait_for_the_disk_are_reported() {
         write_old(&story).await;
         story.broker(1).machine.stall_disk(seconds(60));
         let mut client = story.connect(1);
-        (0..3).for_each(|_| client.send(&fetch::API, 12, &long_poll("old", 0, 500)));
+        for _ in 0..3 {
+            client.send(&fetch::API, 12, &long_poll("old", 0, 500));
+        }
         sim::sleep(seconds(28)).await;
         let problems = findings(&survey(&story, 1).await).problems.concat();
         assert!(problems.contains("Fetch is more than 4 s late"), "{problems}");
@@ -165,18 +167,16 @@ fn latencies_include_the_wait_behind_earlier_requests() {
             let before = figures(&story).await;
             let mut client = story.connect(1);
             let began = sim::elapsed();
-            match api == fetch::API {
-                true => client.send(&api, 12, &long_poll("orders", 1, 700)),
-                false => client.send(
-                    &api,
-                    12,
-                    &produce_request("orders", &[0], ALL, &record(None, None)),
-                ),
+            if api == fetch::API {
+                client.send(&api, 12, &long_poll("orders", 1, 700));
+            } else {
+                client.send(&api, 12, &produce_request("orders", &[0], ALL, &record(None, None)));
             }
             client.send(&metadata::API, 12, &MetadataRequest::default());
-            match api == fetch::API {
-                true => drop(client.receive::<FetchResponse>(&api, 12).await.unwrap()),
-                false => drop(client.receive::<ProduceResponse>(&api, 12).await.unwrap()),
+            if api == fetch::API {
+                drop(client.receive::<FetchResponse>(&api, 12).await.unwrap());
+            } else {
+                drop(client.receive::<ProduceResponse>(&api, 12).await.unwrap());
             }
             client.receive::<MetadataResponse>(&metadata::API, 12).await.unwrap();
             let measured = (sim::elapsed() - began).as_secs_f64();

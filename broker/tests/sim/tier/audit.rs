@@ -256,7 +256,7 @@ impl Uploaded {
                 self.batches.insert(header.base_offset, header);
                 bytes = rest;
                 next = Some(header.next_offset());
-                size = size + header.size();
+                size += header.size();
             }
         }
         assert_eq!((next, size as u64), (Some(offsets.end), segment.bytes), "audit: {at}");

@@ -145,9 +145,12 @@ impl Bucket {
             rules.iter_mut().rev().find_map(|(_, rule)| rule(sender.machine, &request))
         };
         let mut random = sim::random();
-        let travel = |random: &mut Random, slow| match mishap == Some(slow) {
-            true => Duration::from_millis(random.range(1..DELAY_MS_MAX)),
-            false => self.latency.get() * random.range(1..200) as u32 / 100,
+        let travel = |random: &mut Random, slow| {
+            if mishap == Some(slow) {
+                Duration::from_millis(random.range(1..DELAY_MS_MAX))
+            } else {
+                self.latency.get() * random.range(1..200) as u32 / 100
+            }
         };
         let failed = Err(BucketError::Failed("the simulated bucket has failed".into()));
         self.delayed.update(|count| count + usize::from(mishap.is_some()));

@@ -68,9 +68,10 @@ pub fn of_new_topic(cluster: &Tiered) -> Changes {
         ("segment.ms", random.pick(&[1, 500, 500, 2000]).to_string()),
         ("segment.jitter.ms", random.pick(&[0, 2000]).to_string()),
     ];
-    match settings.is_switched && random.percent(40) {
-        true => cluster.may_expire_locally.set(true),
-        false => all.extend(uploading()),
+    if settings.is_switched && random.percent(40) {
+        cluster.may_expire_locally.set(true);
+    } else {
+        all.extend(uploading());
     }
     all
 }

@@ -72,12 +72,13 @@ fn text(status: &ClusterStatus) -> String {
     text += &format!("\n{}\n", table::render(&head, &rows.collect::<Vec<_>>()));
     text.extend(status.plan.iter().map(|plan| moves::progress(plan) + "\n"));
     text.extend(status.warnings.iter().map(|warning| format!("Warning: {warning}\n")));
-    match status.is_healthy {
-        true => format!(
+    if status.is_healthy {
+        format!(
             "{text}The cluster is healthy. It has {}.",
             counted(status.partitions, "partition", "partitions")
-        ),
-        false => text + &status.problems.join("\n"),
+        )
+    } else {
+        text + &status.problems.join("\n")
     }
 }
 

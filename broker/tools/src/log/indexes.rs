@@ -138,9 +138,10 @@ impl Indexes {
         let kinds = [("index", Kind::OffsetIndex), ("timeindex", Kind::TimeIndex)];
         let sparse = kinds.into_iter().filter_map(open).collect();
         let path = segment.sibling("txnindex");
-        let aborted = match path.exists() {
-            true => out.check(&path, files::read_aborted(&path, segment.offset)),
-            false => Some(Vec::new()),
+        let aborted = if path.exists() {
+            out.check(&path, files::read_aborted(&path, segment.offset))
+        } else {
+            Some(Vec::new())
         };
         Indexes { sparse, aborted: aborted.map(|entries| (path, entries.into())) }
     }
@@ -184,9 +185,10 @@ fn check_aborted(
     let offset = batch.header().last_offset();
     let is_abort = Marker::decode(batch).is_some_and(|marker| !marker.committed);
     let Some(&entry) = entries.front().filter(|entry| entry.last_offset <= offset) else {
-        return match is_abort && first_offset.is_some() {
-            true => Err(invalid(format!("the transaction aborted at offset {offset} is missing"))),
-            false => Ok(()),
+        return if is_abort && first_offset.is_some() {
+            Err(invalid(format!("the transaction aborted at offset {offset} is missing")))
+        } else {
+            Ok(())
         };
     };
     entries.pop_front();

@@ -40,8 +40,12 @@ pub fn verify(
     }
     names.sort();
     let files = Files::of(names, &if list.exists() { read(&list)? } else { Vec::new() });
-    files.missing.iter().for_each(|it| out.damage(&data.join(it), None, "the journal is missing"));
-    files.unknown.iter().for_each(|it| out.damage(&dir.join(it), None, "it is no known journal"));
+    for it in &files.missing {
+        out.damage(&data.join(it), None, "the journal is missing");
+    }
+    for it in &files.unknown {
+        out.damage(&dir.join(it), None, "it is no known journal");
+    }
     for name in files.journals {
         let path = data.join(name.path());
         let Some(bytes) = out.check(&path, read(&path)) else { continue };

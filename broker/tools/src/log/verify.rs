@@ -59,7 +59,9 @@ pub fn run(out: &mut Output, path: &Path) -> io::Result<()> {
             let root = Root::read(&data);
             let journals = super::journals::verify(out, &data, &dirs, &root.recovery_points);
             out.check(&data, journals);
-            dirs.iter().for_each(|dir| partition(out, &root, dir));
+            for dir in &dirs {
+                partition(out, &root, dir);
+            }
             for ((topic, index), offset) in &root.recovery_points.offsets {
                 let dir = data.join(format!("{topic}-{index}"));
                 if *offset > 0 && !dir.exists() {

@@ -156,9 +156,8 @@ fn losses(found: &Found, new: &NewCluster) -> Vec<String> {
     let text = "These dynamic broker settings, because a backup holds no keys and no passwords. \
                 The nodes' own settings apply until you set them again";
     list(text, settings::omitted(old).map(|it| it.escape_debug().to_string()).collect());
-    let is_lost = |it: &&FoundOffsets| match has_place(found, it) {
-        true => it.taken_ms.is_none(),
-        false => !it.entries.is_empty(),
+    let is_lost = |it: &&FoundOffsets| {
+        if has_place(found, it) { it.taken_ms.is_none() } else { !it.entries.is_empty() }
     };
     let lost: Vec<i32> = offsets.iter().filter(is_lost).map(|it| it.index).collect();
     lines.extend((!lost.is_empty()).then(|| {

@@ -89,7 +89,9 @@ fn a_later_segments_entry_goes_with_its_first_flush() {
         bench.log().checkpoint();
         let ops = bench.take();
         let words: Vec<_> = ops.iter().map(|op| describe(&op.kind)).collect();
-        ops.into_iter().for_each(|op| bench.disk.submit(op));
+        for op in ops {
+            bench.disk.submit(op);
+        }
         bench.settle();
         words.into_iter().find(|word| word.starts_with("sync"))
     };

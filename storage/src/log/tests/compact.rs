@@ -266,7 +266,9 @@ fn a_power_loss_during_the_first_roll_leaves_no_gap() {
         bench.log().roll_now();
         bench.put_as(BatchOptions::default(), "b=1");
         for _ in 0..seed % 16 {
-            bench.take().into_iter().for_each(|op| bench.disk.submit(op));
+            for op in bench.take() {
+                bench.disk.submit(op);
+            }
             let Some(done) = bench.disk.step() else { break };
             bench.log().done(done);
         }
@@ -291,7 +293,9 @@ fn opening_decides_a_swap_that_kafka_left_after_any_rename() {
         bench.put_segment("a=2");
         let mut cleaner = bench.cleaner(ROOMY).unwrap();
         while matches!(cleaner.step(&mut bench.disk), Ok(Progress::More)) {}
-        renames[..count].iter().for_each(|[from, to]| bench.disk.rename(from, to).unwrap());
+        for [from, to] in &renames[..count] {
+            bench.disk.rename(from, to).unwrap();
+        }
         // Recovery must accept offset gaps without a hint from the policy or a recovery point.
         bench.open(config(), CRASHED).unwrap();
         let expected = if count < 3 { &[0, 1, 2][..] } else { &[1, 2] };

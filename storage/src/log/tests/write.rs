@@ -291,7 +291,9 @@ fn nothing_after_an_unwritten_batch_is_evicted() {
     bench.log().roll_now();
     bench.append(3, 100_000);
     while let ops @ [_, ..] = &bench.take()[..] {
-        ops.iter().for_each(|op| bench.done(op.id));
+        for op in ops {
+            bench.done(op.id);
+        }
     }
     assert_eq!((bench.log().written_offset(), bench.log().unwritten_bytes() < 200), (1, true));
     bench.log().evict(u64::MAX);

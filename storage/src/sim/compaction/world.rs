@@ -181,7 +181,9 @@ impl World {
         for _ in 0..count {
             let mut ops = Vec::new();
             self.log.take_ops(&mut ops);
-            ops.into_iter().for_each(|op| self.disk.submit(op));
+            for op in ops {
+                self.disk.submit(op);
+            }
             assert_eq!(self.disk.broken_rule(), None);
             let Some(done) = self.disk.step() else { return };
             self.log.done(done);
@@ -264,7 +266,9 @@ impl World {
     fn check(&mut self) {
         let consumed = consume(&mut self.log, &self.disk);
         self.model.check(&self.log, &consumed, self.now_ms);
-        (0..PRODUCERS).for_each(|id| self.model.check_producer(id, &self.log, &consumed));
+        for id in 0..PRODUCERS {
+            self.model.check_producer(id, &self.log, &consumed);
+        }
     }
 
     /// Cleans without faults until tombstones and markers have expired.
@@ -273,7 +277,9 @@ impl World {
         self.config.cleanup.compact = true;
         self.config.compaction.dirty_ratio_min = 0.0;
         self.log.reconfigure(self.config.clone());
-        (1..PRODUCERS).for_each(|producer| self.end_transaction(producer));
+        for producer in 1..PRODUCERS {
+            self.end_transaction(producer);
+        }
         for _ in 0..3 {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             builder.push(self.now_ms, Some(b"last"), Some(b"value"), &[]);

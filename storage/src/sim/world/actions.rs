@@ -308,9 +308,10 @@ impl World {
                 self.trace(|| format!("{marker:?} at {}", appended.base_offset));
                 let bytes = marker.encode(self.now_ms);
                 let kept = self.model.append(&bytes, leader_epoch);
-                match kept.header.base_offset == appended.base_offset {
-                    true => Ok(()),
-                    false => Err(format!("marker appended at {}", appended.base_offset)),
+                if kept.header.base_offset == appended.base_offset {
+                    Ok(())
+                } else {
+                    Err(format!("marker appended at {}", appended.base_offset))
                 }
             }
             (Err(AppendError::Producer(ProducerError::InvalidEpoch { .. })), Expected::Fenced) => {
@@ -351,7 +352,9 @@ impl World {
         };
         let answer = match landing {
             Some(mut chunk) => log.append_landed(self.now_ms, &header, epoch, |before, head| {
-                [before, head, batch.body()].iter().for_each(|part| chunk.append(part));
+                for part in &[before, head, batch.body()] {
+                    chunk.append(part);
+                }
                 chunk
             }),
             None if is_follower => self.replicate(bytes),

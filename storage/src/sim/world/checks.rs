@@ -115,9 +115,10 @@ impl World {
         let open: Vec<_> = table.open_transactions().map(|(first, _)| first).collect();
         let mut wanted: Vec<_> = known.values().filter_map(|known| known.open).collect();
         wanted.sort_unstable();
-        match open == wanted {
-            true => Ok(()),
-            false => Err(format!("transactions: {open:?} are open, not {wanted:?}")),
+        if open == wanted {
+            Ok(())
+        } else {
+            Err(format!("transactions: {open:?} are open, not {wanted:?}"))
         }
     }
 
@@ -171,9 +172,10 @@ impl World {
         if upto <= stable && found != wanted {
             return Err(format!("{what}: {found:?}, not {wanted:?}"));
         }
-        match found.iter().all(|txn| wanted.contains(txn)) {
-            true => Ok(()),
-            false => Err(format!("{what}: {found:?} instead of {wanted:?}")),
+        if found.iter().all(|txn| wanted.contains(txn)) {
+            Ok(())
+        } else {
+            Err(format!("{what}: {found:?} instead of {wanted:?}"))
         }
     }
 
@@ -396,12 +398,11 @@ impl World {
         let is_here = |txn: &&AbortedTxn| (base..next).contains(&txn.last_offset);
         let here: Vec<_> = self.model.producers.aborted.iter().filter(is_here).copied().collect();
         let found = self.disk.content(&path);
-        match found.unwrap_or_default() == encode_index(&here) {
-            true => Ok(found.is_some_and(|bytes| !bytes.is_empty()).then_some(path)),
-            false => {
-                let found = decode_index(base, found.unwrap_or_default());
-                Err(format!("closed: {} has {found:?}, not {here:?}", path.display()))
-            }
+        if found.unwrap_or_default() == encode_index(&here) {
+            Ok(found.is_some_and(|bytes| !bytes.is_empty()).then_some(path))
+        } else {
+            let found = decode_index(base, found.unwrap_or_default());
+            Err(format!("closed: {} has {found:?}, not {here:?}", path.display()))
         }
     }
 

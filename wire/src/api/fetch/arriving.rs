@@ -75,7 +75,8 @@ impl ArrivingResponse {
             }
             Next::Topic => {
                 self.topics_left = self.topics_left.checked_sub(1).ok_or(DecodeError::Truncated)?;
-                (self.topic_id, self.partitions_left) = (input.uuid()?, count(input)?);
+                self.topic_id = input.uuid()?;
+                self.partitions_left = count(input)?;
                 Next::Partition
             }
             Next::Partition if self.partitions_left == 0 => {

@@ -79,7 +79,8 @@ impl<'a> RequestView<'a> {
                 Ok(true)
             }
             1 if self.version >= 15 => {
-                (self.replica_id, self.replica_epoch) = (field.i32()?, field.i64()?);
+                self.replica_id = field.i32()?;
+                self.replica_epoch = field.i64()?;
                 field.skip_tags()?;
                 Ok(true)
             }

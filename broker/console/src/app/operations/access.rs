@@ -32,9 +32,12 @@ pub(super) fn save_user(admin: &mut Admin, call: &Call<'_>) -> Answer {
         return Err(Problem::invalid("The password must not be empty."));
     }
     let password = Secret::from(password);
-    admin.with_any(|client| match is_new {
-        true => user::add(client, &name, || Ok(password.clone())),
-        false => user::set_password(client, &name, &password),
+    admin.with_any(|client| {
+        if is_new {
+            user::add(client, &name, || Ok(password.clone()))
+        } else {
+            user::set_password(client, &name, &password)
+        }
     })?;
     call.done(if is_new { "add a user" } else { "change a password" }, &name, ())
 }

@@ -257,7 +257,9 @@ fn a_registration_is_checked() {
 #[test]
 fn only_a_replica_that_stopped_cleanly_stays_eligible() {
     let mut cluster = Cluster::new(30);
-    [3, 2, 1].into_iter().for_each(|id| cluster.kill(id));
+    for id in [3, 2, 1] {
+        cluster.kill(id);
+    }
     assert_eq!(cluster.state(), (-1, vec![], vec![2, 1]));
     cluster.restart(3, true);
     cluster.restart(1, false);
@@ -271,7 +273,9 @@ fn only_a_replica_that_stopped_cleanly_stays_eligible() {
 fn the_last_leader_leads_again_after_an_outage_unless_its_disk_is_new() {
     for has_new_disk in [false, true] {
         let mut cluster = Cluster::new(30);
-        [3, 2, 1].into_iter().for_each(|id| cluster.kill(id));
+        for id in [3, 2, 1] {
+            cluster.kill(id);
+        }
         cluster.restart(2, false);
         cluster
             .register(1, |it| it.log_dirs = vec![id(if has_new_disk { 77 } else { 1 })])
@@ -295,7 +299,9 @@ fn an_empty_replica_is_the_last_choice_of_any_election() {
     // Version 20 has directories, but no eligible leader replicas.
     for (level, is_unregistered) in [(30, false), (30, true), (20, false)] {
         let mut cluster = Cluster::new(level);
-        [3, 2, 1].into_iter().for_each(|id| cluster.kill(id));
+        for id in [3, 2, 1] {
+            cluster.kill(id);
+        }
         cluster.restart(2, false);
         if is_unregistered {
             cluster.controller.unregister_broker(0, 1, &mut cluster.out).unwrap();
@@ -311,7 +317,9 @@ fn an_empty_replica_is_the_last_choice_of_any_election() {
 #[test]
 fn a_new_minimum_isr_does_not_strand_a_partition_without_a_leader() {
     let mut cluster = Cluster::new(30);
-    [3, 2, 1].into_iter().for_each(|id| cluster.kill(id));
+    for id in [3, 2, 1] {
+        cluster.kill(id);
+    }
     cluster.set_min_isr("3");
     cluster.restart(2, true);
     assert_eq!(cluster.state(), (2, vec![2], vec![1]));
@@ -329,7 +337,9 @@ fn a_move_that_gets_a_new_target_drops_the_old_one() {
 fn at_old_metadata_versions_the_last_replica_stays_in_the_isr() {
     for level in [7, 14, 17] {
         let mut cluster = Cluster::new(level);
-        [3, 2, 1].into_iter().for_each(|id| cluster.kill(id));
+        for id in [3, 2, 1] {
+            cluster.kill(id);
+        }
         assert_eq!(cluster.state(), (-1, vec![1], vec![]));
         assert_eq!(cluster.partition().leader_epoch, if level < 12 { 3 } else { 1 });
         cluster.restart(1, false);

@@ -20,7 +20,9 @@ fn crashed() -> Cluster {
         assert_eq!(cluster.latest().leader_epoch, leader_epoch);
         cluster.controller.change_partition(0, change, &mut cluster.out);
     }
-    [3, 2, 1].into_iter().for_each(|id| cluster.kill(id));
+    for id in [3, 2, 1] {
+        cluster.kill(id);
+    }
     for id in 1..=3 {
         let name = features::log_ends().name;
         let feature = Feature { name, min_supported_version: 0, max_supported_version: 1 };

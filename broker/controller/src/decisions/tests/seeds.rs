@@ -50,7 +50,9 @@ impl World {
         };
         if partition.isr.len() >= 2 && all.iter().all(is_ready) {
             self.acknowledged += 1;
-            all.into_iter().for_each(|id| self.brokers[id].records = self.acknowledged);
+            for id in all {
+                self.brokers[id].records = self.acknowledged;
+            }
         }
     }
 

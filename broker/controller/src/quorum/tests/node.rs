@@ -65,9 +65,10 @@ impl Disk {
 
     fn keep_snapshot(&mut self, id: SnapshotId, bytes: Arc<[u8]>, keeps_log: bool) {
         let image = snapshot::decode(CLUSTER_ID, id, &bytes).unwrap();
-        match keeps_log && self.stored.log.has(image.applied) {
-            true => self.stored.log.drop_before(id.end_offset),
-            false => self.stored.log = MemoryLog::after(image.applied),
+        if keeps_log && self.stored.log.has(image.applied) {
+            self.stored.log.drop_before(id.end_offset);
+        } else {
+            self.stored.log = MemoryLog::after(image.applied);
         }
         self.stored.snapshot = Some((id, bytes));
         self.stored.voters = image.quorum.voters.clone();
@@ -127,7 +128,9 @@ impl Node {
     /// Ends the process. Of the writes in progress, the first `kept` have reached the disk.
     pub fn crash(&mut self, kept: usize) {
         let work = self.process.take().and_then(|it| it.work);
-        work.into_iter().flat_map(|(it, _)| it.ops).take(kept).for_each(|op| self.disk.apply(op));
+        for op in work.into_iter().flat_map(|(it, _)| it.ops).take(kept) {
+            self.disk.apply(op);
+        }
     }
 
     /// Writes a snapshot of the committed records, unless the disk is busy.
@@ -147,7 +150,9 @@ impl Node {
     pub fn turn(&mut self, now_ms: i64, next_call: &mut u64, out: &mut Vec<Message>) {
         let Some(it) = &mut self.process else { return };
         if let Some((work, _)) = it.work.take_if(|(_, at_ms)| *at_ms <= now_ms) {
-            work.ops.into_iter().for_each(|op| self.disk.apply(op));
+            for op in work.ops {
+                self.disk.apply(op);
+            }
             self.disk.stored.flushed = Some(work.flushed);
             self.disk.stored.commits = work.commits;
             it.quorum.disk_done(now_ms);

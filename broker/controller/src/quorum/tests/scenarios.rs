@@ -126,7 +126,9 @@ fn a_minority_that_keeps_asking_for_votes_disturbs_nobody() {
 fn slow_disks_cause_no_election() {
     let (mut world, leader, _) = quorum_of(3);
     let epoch = world.quorum(leader).epoch();
-    world.nodes.iter_mut().for_each(|node| node.disk_ms = 10_000);
+    for node in &mut world.nodes {
+        node.disk_ms = 10_000;
+    }
     assert!(world.commit_one() >= 10_000);
     assert!(world.running().all(|it| it.epoch() == epoch));
 }
@@ -139,7 +141,9 @@ fn a_voter_with_a_wiped_disk_does_not_vote_as_its_old_self() {
     world.commit_one();
     world.kill(leader);
     world.wipe(others[1]);
-    others.iter().for_each(|id| world.start(*id));
+    for id in &others {
+        world.start(*id);
+    }
     world.run(20_000);
     assert_eq!(world.leader(), None, "only the old leader has the last committed record");
 
@@ -188,7 +192,9 @@ fn empty_nodes_elect_a_formatted_static_voter_only_if_all_voters_are_empty() {
         world.start(id);
     };
     world.kill(3);
-    (1..=2).for_each(|id| start_empty(&mut world, id));
+    for id in 1..=2 {
+        start_empty(&mut world, id);
+    }
     world.run(10_000);
     assert_eq!(world.leader(), None, "node 3 may have the log of a cluster");
     start_empty(&mut world, 3);
@@ -205,7 +211,9 @@ fn a_voter_with_a_damaged_log_does_not_help_elect_a_shorter_one() {
     world.commit_one();
     world.kill(leader);
     world.damage(others[1], end_offset);
-    others.iter().for_each(|id| world.start(*id));
+    for id in &others {
+        world.start(*id);
+    }
     world.run(20_000);
     assert_eq!(world.leader(), None);
     world.start(leader);
@@ -221,7 +229,9 @@ fn a_voter_remembers_across_a_restart_to_which_directory_it_gave_its_vote() {
     let voter = world.node(others[0]).key;
     let rival = world.node(others[1]).key;
     let epoch = world.quorum(leader).epoch() + 1;
-    (1..=3).for_each(|id| world.isolate(id, 60_000));
+    for id in 1..=3 {
+        world.isolate(id, 60_000);
+    }
     assert!(ask(&mut world, voter, rival, epoch));
     world.run(100);
     world.kill(voter.id);

@@ -24,9 +24,10 @@ fn change_voters(world: &mut World, id: i32, may_remove: bool) {
     let Some(leader) = world.leader() else { return };
     let target = if world.random.bool() { id } else { leader };
     let is_removal = world.random.u8(..3) == 0;
-    let change = match may_remove && is_removal {
-        true => VoterChange::Remove(world.node(target).key),
-        false => VoterChange::Replace(world.node(id).as_voter()),
+    let change = if may_remove && is_removal {
+        VoterChange::Remove(world.node(target).key)
+    } else {
+        VoterChange::Replace(world.node(id).as_voter())
     };
     // Most attempts are refused, because they change nothing or come too early.
     let _ = world.change(leader, change);
@@ -63,7 +64,9 @@ fn strike(world: &mut World, is_damaged: &mut bool) {
             let offset = world.node(anyone).disk.stored.log.end_offset() - world.random.i64(1..20);
             world.damage(anyone, offset);
             world.start(anyone);
-            leading.into_iter().for_each(|id| world.kill(id));
+            if let Some(id) = leading {
+                world.kill(id);
+            }
         }
         _ => {}
     }
@@ -111,7 +114,9 @@ fn simulate(seed: u64) {
     }
     world.commit_one();
     world.run_until(60_000, "all nodes are voters with the same log", |world| {
-        (1..=nodes).for_each(|id| change_voters(world, id, false));
+        for id in 1..=nodes {
+            change_voters(world, id, false);
+        }
         is_whole(world) && world.running().all(|it| it.is_voter())
     });
 }

@@ -63,7 +63,9 @@ impl World {
         };
         world.nodes[0].disk.stored.voters =
             world.nodes[..voters].iter().map(Node::as_voter).collect();
-        (1..=nodes).for_each(|id| world.start(id));
+        for id in 1..=nodes {
+            world.start(id);
+        }
         world
     }
 
@@ -146,7 +148,9 @@ impl World {
     }
 
     pub fn run(&mut self, span_ms: i64) {
-        (0..span_ms / STEP_MS).for_each(|_| self.step());
+        for _ in 0..span_ms / STEP_MS {
+            self.step();
+        }
     }
 
     /// Runs until `condition` holds, and returns how long that took. It fails after `limit_ms`.

@@ -17,7 +17,9 @@ impl StreamsGroup {
         let metadata = StreamsGroupMetadataValue { epoch: self.next_epoch(), ..self.metadata() };
         all.push(records::group(&self.id, Some(metadata)));
         rules::check_batch(&all, at.batch_bytes_max)?;
-        all.iter().for_each(|record| self.replay(record));
+        for record in &all {
+            self.replay(record);
+        }
         Ok(all)
     }
 

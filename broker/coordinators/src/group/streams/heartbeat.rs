@@ -57,7 +57,9 @@ impl StreamsGroup {
         let decided = self.decide_within_limits(at, call, &effects.records)?;
 
         self.own.delayed_until_ms = self.delay_end_ms(at);
-        decided.records.iter().for_each(|record| self.replay(record));
+        for record in &decided.records {
+            self.replay(record);
+        }
         effects.records = decided.records;
         self.own.configured = decided.configured.or(self.own.configured.take());
         self.compared_version = Some(at.topics.version());
@@ -102,9 +104,10 @@ impl StreamsGroup {
     /// [`rules::check_batch`] does.
     fn check_limits(&self, at: &Context<'_>, step: &Decided) -> Result<(), GroupError> {
         let base = if at.claim == Claim::New { self.bytes() } else { 0 };
-        match at.meter.admit(&self.id, at.claim, (base + step.added).saturating_sub(step.freed)) {
-            true => rules::check_batch(&step.records, at.batch_bytes_max),
-            false => Err(rules::no_memory()),
+        if at.meter.admit(&self.id, at.claim, (base + step.added).saturating_sub(step.freed)) {
+            rules::check_batch(&step.records, at.batch_bytes_max)
+        } else {
+            Err(rules::no_memory())
         }
     }
 

@@ -77,9 +77,10 @@ impl Goal<'_> {
             if next.assigned.contains(task) {
                 continue;
             }
-            match self.may_grow && self.is_free(task) {
-                true => next.assigned.insert(task, self.epoch),
-                false => next.state = MEMBER_UNRELEASED_TASKS,
+            if self.may_grow && self.is_free(task) {
+                next.assigned.insert(task, self.epoch)
+            } else {
+                next.state = MEMBER_UNRELEASED_TASKS;
             }
         }
         Current { epoch: self.epoch, revoking: Held::default(), ..next }

@@ -69,13 +69,17 @@ impl Protocol for Streams {
 
     fn index(&mut self, id: &str, member: &Member) {
         let shared_id = Arc::from(id);
-        member.current.held().for_each(|task| self.holders.insert(task, &shared_id));
+        for task in member.current.held() {
+            self.holders.insert(task, &shared_id);
+        }
         self.endpoints_hash = self.endpoints_hash.wrapping_add(endpoints::hash(member));
     }
 
     fn unindex(&mut self, id: &str, member: &Member) {
         let shared_id = Arc::from(id);
-        member.current.held().for_each(|task| self.holders.remove(task, &shared_id));
+        for task in member.current.held() {
+            self.holders.remove(task, &shared_id);
+        }
         self.endpoints_hash = self.endpoints_hash.wrapping_sub(endpoints::hash(member));
     }
 

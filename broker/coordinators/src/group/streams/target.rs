@@ -46,9 +46,10 @@ impl StreamsGroup {
                     return Err(GroupError::new(ErrorCode::FencedMemberEpoch, message));
                 }
             };
-        let hash = match self.is_compared(at.topics) {
-            true => self.metadata_hash,
-            false => topology.metadata_hash(at.topics),
+        let hash = if self.is_compared(at.topics) {
+            self.metadata_hash
+        } else {
+            topology.metadata_hash(at.topics)
         };
         let configured = match &self.own.configured {
             Some(known) if hash == self.metadata_hash => Cow::Borrowed(known),
@@ -79,9 +80,10 @@ impl StreamsGroup {
 
     /// The end of the initial rebalance delay, which the first member of an empty group starts.
     pub(super) fn delay_end_ms(&self, at: &Context<'_>) -> Option<i64> {
-        match self.members.is_empty() && self.own.delayed_until_ms <= Some(at.now_ms) {
-            true => Some(at.now_ms + i64::from(at.settings.initial_rebalance_delay_ms)),
-            false => self.own.delayed_until_ms,
+        if self.members.is_empty() && self.own.delayed_until_ms <= Some(at.now_ms) {
+            Some(at.now_ms + i64::from(at.settings.initial_rebalance_delay_ms))
+        } else {
+            self.own.delayed_until_ms
         }
     }
 

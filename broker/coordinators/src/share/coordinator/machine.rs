@@ -374,13 +374,14 @@ impl ShareStates {
         });
         let mut records = Vec::new();
         for (offset, key) in (env.end_offset..).zip(&keys) {
-            records.extend(match is_gone(key) {
-                true => self.remove(key),
-                false => {
-                    Some(self.change(key, offset, |stored| {
+            records.extend(if is_gone(key) {
+                self.remove(key)
+            } else {
+                Some(
+                    self.change(key, offset, |stored| {
                         stored.snapshot(key, offset, env.clock.wall_ms)
-                    }))
-                }
+                    }),
+                )
             });
         }
         if is_all {

@@ -280,9 +280,13 @@ fn simulate(seed: u64) {
         log_start: 0,
         sent: Vec::new(),
     };
-    (0..STEPS).for_each(|_| world.step());
+    for _ in 0..STEPS {
+        world.step();
+    }
     world.check();
-    (0..4).for_each(|_| world.wait(INTERVAL_MS));
+    for _ in 0..4 {
+        world.wait(INTERVAL_MS);
+    }
     world.replicate(world.decisions.len() - 1);
     assert!(world.model.keys().all(|key| world.bench.topics.with_id(key.topic).is_some()));
     assert_eq!(world.bench.end() - world.log_start, world.model.len() as i64, "garbage is left");

@@ -40,7 +40,9 @@ impl Bench {
         };
         let machine = ShareStates::new(config, &Default::default());
         let mut topics = Topics::default();
-        TOPICS.iter().for_each(|id| topics.put(&id.to_string(), *id, 100));
+        for id in &TOPICS {
+            topics.put(&id.to_string(), *id, 100);
+        }
         let mut bench = Bench { config, machine, log: Vec::new(), topics, now_ms: 0 };
         bench.load(0);
         bench

@@ -110,7 +110,9 @@ impl Model {
     pub fn saw(&mut self, mut from: i64, batches: &[LogBatch]) {
         for LogBatch { offsets, is_deliverable } in batches {
             let records_from = if *is_deliverable { offsets.start } else { offsets.end };
-            (from..records_from).for_each(|offset| self.at(offset).is_void = true);
+            for offset in from..records_from {
+                self.at(offset).is_void = true;
+            }
             from = offsets.end;
         }
     }
@@ -202,7 +204,9 @@ impl Model {
             let record = self.at(offset);
             assert!(record.stored.is_done || record.is_void, "S4: {offset}: {record:?}");
         }
-        offsets.clone().for_each(|offset| self.at(offset).is_confirmed = true);
+        for offset in offsets.clone() {
+            self.at(offset).is_confirmed = true;
+        }
     }
 
     /// A write begins. Returns all that must be stored once the coordinator has taken it.

@@ -127,9 +127,10 @@ impl World {
         assert_eq!(stored.start_offset, self.model.stored_start);
         let has_start = stored.start_offset != NO_START_OFFSET;
         let chosen = self.pick(&[self.log.start, self.log.end]);
-        let (start, machine) = match has_start {
-            true => (stored.start_offset, SharePartition::load(&stored)),
-            false => (chosen, SharePartition::starting_at(stored.state_epoch, chosen)),
+        let (start, machine) = if has_start {
+            (stored.start_offset, SharePartition::load(&stored))
+        } else {
+            (chosen, SharePartition::starting_at(stored.state_epoch, chosen))
         };
         self.model.load(start);
         self.leader = Some(Leader { machine, write: None, unconfirmed: Vec::new(), has_start });
@@ -163,7 +164,9 @@ impl World {
         }
         let ended = leader.machine.end_write(succeeds);
         for (_, all) in leader.unconfirmed.extract_if(.., |(write, _)| *write <= ended) {
-            all.iter().filter(|_| succeeds).for_each(|it| self.model.confirm(it));
+            for it in all.iter().filter(|_| succeeds) {
+                self.model.confirm(it);
+            }
         }
     }
 
@@ -220,7 +223,9 @@ impl World {
         let (new_from, in_flight) = flights.expect("there is a leader");
         self.model.saw(from, &batches);
         let until_ms = self.now_ms + i64::from(self.settings.record_lock_duration_ms);
-        acquired.iter().for_each(|it| self.model.deliver(it, &holder, until_ms));
+        for it in &acquired {
+            self.model.deliver(it, &holder, until_ms);
+        }
         let full_at = in_flight.start + self.settings.partition_max_record_locks as i64;
         check_amount(&acquired, &batches, asked, (new_from, full_at));
         self.model.follow(in_flight, self.log.start);
@@ -277,10 +282,13 @@ impl World {
         let is_allowed = self.model.allows(&id, &all, &self.settings);
         assert_eq!(result.is_ok(), is_allowed, "S1: {all:?} of {id} get {result:?}");
         let Ok(write) = result else { return };
-        all.iter().for_each(|it| self.model.acknowledge(it, &self.settings, self.now_ms));
-        match leader.machine.is_stored(write) {
-            true => all.iter().for_each(|it| self.model.confirm(it)),
-            false => leader.unconfirmed.push((write, all)),
+        for it in &all {
+            self.model.acknowledge(it, &self.settings, self.now_ms);
+        }
+        if leader.machine.is_stored(write) {
+            all.iter().for_each(|it| self.model.confirm(it))
+        } else {
+            leader.unconfirmed.push((write, all))
         }
     }
 

@@ -26,7 +26,9 @@ impl World {
             Command::WriteMarkers(_) => None,
         });
         let waiting: Vec<Ticket> = waiting.chain(parked).collect();
-        waiting.into_iter().for_each(|to| self.answer(to, ErrorCode::NotCoordinator, None));
+        for to in waiting {
+            self.answer(to, ErrorCode::NotCoordinator, None);
+        }
         let forgotten = self.asked.iter().find(|asked| asked.stepped && !asked.answered);
         assert!(forgotten.is_none(), "a ticket is forgotten");
         self.load();
@@ -65,7 +67,9 @@ impl World {
 
     /// Stops all producers, and runs until their remaining transactions have ended.
     pub(super) fn drain(&mut self) {
-        self.producers.iter_mut().for_each(|producer| producer.dead = true);
+        for producer in &mut self.producers {
+            producer.dead = true;
+        }
         for _ in 0..200_000 {
             let idle = self.requests.is_empty() && self.markers.is_empty();
             let idle = idle && self.results.is_empty() && self.pending.is_empty();

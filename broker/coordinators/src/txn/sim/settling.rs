@@ -57,7 +57,9 @@ impl Leader {
         let table = ProducerTable::new(1000);
         let mut leader =
             Leader { log: Vec::new(), table, cases: BTreeMap::new(), latest: BTreeMap::new() };
-        log.into_iter().for_each(|batch| leader.append(batch));
+        for batch in log {
+            leader.append(batch);
+        }
         leader
     }
 
@@ -169,8 +171,12 @@ impl World {
         self.deposed = None;
         for _ in 0..100 {
             self.pass(100_000);
-            (0..2 * PARTITIONS.len()).for_each(|_| self.marker_arrives());
-            (0..PARTITIONS.len()).for_each(|partition| self.leader_acts(partition));
+            for _ in 0..2 * PARTITIONS.len() {
+                self.marker_arrives();
+            }
+            for partition in 0..PARTITIONS.len() {
+                self.leader_acts(partition);
+            }
             if self.leaders.iter().all(|it| it.table.first_unstable_offset().is_none()) {
                 return self.settled;
             }
@@ -195,16 +201,22 @@ impl World {
             self.log.truncate(self.log.len().saturating_sub(self.rng.index(12)));
             self.state_losses += 1;
             // The lost records may be those that have fenced a producer.
-            self.truth.values_mut().for_each(|it| it.is_aborted_by_leader = false);
+            for it in self.truth.values_mut() {
+                it.is_aborted_by_leader = false;
+            }
         }
         let mut next = Transactions::new(self.config.clone(), &Default::default());
-        self.log.iter().flatten().for_each(|it| next.replay(it.clone()).expect("a state"));
+        for it in self.log.iter().flatten() {
+            next.replay(it.clone()).expect("a state");
+        }
         self.coordinator_epoch += 1;
         let output = next.loaded(self.now_ms, self.coordinator_epoch);
         let deposed = std::mem::replace(&mut self.coordinator, next);
         self.deposed = (!loses_state).then_some(deposed);
         self.markers.clear();
-        self.producers.iter_mut().for_each(|(_, request)| *request = None);
+        for (_, request) in &mut self.producers {
+            *request = None;
+        }
         self.carry_out(output);
     }
 
@@ -421,7 +433,9 @@ fn no_live_transaction_is_settled_and_none_hangs() {
     let chosen = seeds::chosen(200);
     let mut counts = BTreeMap::<Finding, u64>::new();
     seeds::run(chosen.clone(), |seed| {
-        World::new(seed).run().into_iter().for_each(|it| *counts.entry(it).or_default() += 1);
+        for it in World::new(seed).run() {
+            *counts.entry(it).or_default() += 1;
+        }
     });
     println!("{counts:?}");
     assert!(chosen.count() < 200 || counts.len() == 5, "a finding never settles anything");

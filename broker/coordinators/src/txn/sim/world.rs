@@ -162,7 +162,9 @@ impl World {
     fn begin_producer(&mut self, id: usize) {
         // The previous instance either dies or keeps running as a zombie.
         if self.rng.chance(1, 2) {
-            self.producers.iter_mut().filter(|old| old.id == id).for_each(|old| old.dead = true);
+            for old in self.producers.iter_mut().filter(|old| old.id == id) {
+                old.dead = true;
+            }
         }
         let second = self.config.transaction_version == 2 && !self.rng.chance(1, 3);
         self.producers.push(Producer::new(id, second));
@@ -185,7 +187,9 @@ impl World {
                 // relies on the closed connection dropping the request.
                 if !producer.second {
                     let dropped = self.requests.extract_if(.., |(to, _)| *to == ticket);
-                    dropped.for_each(|(to, _)| self.asked[to.0 as usize].answered = true);
+                    for (to, _) in dropped {
+                        self.asked[to.0 as usize].answered = true;
+                    }
                 }
             }
             return;
@@ -244,7 +248,9 @@ impl World {
         self.durable = self.log.len() - self.rng.index(self.log.len() - self.durable + 1);
         while self.pending.front().is_some_and(|(needs, _)| *needs <= self.durable) {
             let (_, commands) = self.pending.pop_front().expect("there is one");
-            commands.into_iter().for_each(|command| self.carry_out(command));
+            for command in commands {
+                self.carry_out(command);
+            }
         }
     }
 

@@ -74,9 +74,10 @@ impl Refusal {
 
 /// Refuses a client that asks to act as somebody else. An empty authorization id asks for nothing.
 pub(super) fn check_authorization_id(requested: &str, name: &str) -> Result<(), Refusal> {
-    match requested.is_empty() || requested == name {
-        true => Ok(()),
-        false => Err(Refusal::public("The authorization id differs from the user's name")),
+    if requested.is_empty() || requested == name {
+        Ok(())
+    } else {
+        Err(Refusal::public("The authorization id differs from the user's name"))
     }
 }
 

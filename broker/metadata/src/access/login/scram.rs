@@ -134,7 +134,9 @@ fn made_up_salt(context: &LoginContext<'_>, hash: Hash, name: &str) -> (Vec<u8>,
     // Kafka's tools write a salt as a number in base 36.
     if model.is_some_and(|it| it.salt.iter().all(u8::is_ascii_alphanumeric)) {
         let digits = b"0123456789abcdefghijklmnopqrstuvwxyz";
-        salt.iter_mut().for_each(|byte| *byte = digits[usize::from(*byte) % digits.len()]);
+        for byte in &mut salt {
+            *byte = digits[usize::from(*byte) % digits.len()];
+        }
     }
     (salt, model.map_or(*ITERATIONS.start() as i32, |it| it.iterations))
 }
@@ -166,10 +168,11 @@ impl Challenge {
         // An unknown name is not logged, because it may be a password in the wrong field.
         let (identity, keys) =
             self.user.ok_or_else(|| refusal(hash, "the user has no such credential"))?;
-        let is_current = match identity.principal.is_token {
-            true => context.security.token(&self.name).is_some(),
-            false => (context.security.scram_credential(&self.name, hash.id()))
-                .is_some_and(|it| it.stored_key == keys.stored_key),
+        let is_current = if identity.principal.is_token {
+            context.security.token(&self.name).is_some()
+        } else {
+            (context.security.scram_credential(&self.name, hash.id()))
+                .is_some_and(|it| it.stored_key == keys.stored_key)
         };
         if !is_current {
             return Err(refusal(hash, "the credential was changed or deleted during the login"));

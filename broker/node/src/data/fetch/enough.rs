@@ -38,9 +38,10 @@ pub(super) fn bytes_available(
     let bytes = fetched.bytes();
     let upto = end_of(fetched).unwrap_or(fetch.offset);
     let is_readable = fetched.error.is_none() && fetched.tiered != Tiered::Awaited;
-    match is_readable && upto < fetched.readable(isolation) {
-        true => bytes.max(fetch.bytes_max),
-        false => bytes,
+    if is_readable && upto < fetched.readable(isolation) {
+        bytes.max(fetch.bytes_max)
+    } else {
+        bytes
     }
 }
 

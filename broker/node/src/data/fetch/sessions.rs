@@ -129,14 +129,16 @@ impl Fetches {
         let mut names = Vec::new();
         let mut fetches = Vec::new();
         for (place, entry) in session.active() {
-            let topic = match session.is_by_id() {
-                true => cx.world.topics.with_id(entry.topic.id),
-                false => cx.world.topics.named(&entry.topic.name),
+            let topic = if session.is_by_id() {
+                cx.world.topics.with_id(entry.topic.id)
+            } else {
+                cx.world.topics.named(&entry.topic.name)
             };
             let found = topic.and_then(|topic| topic.place(entry.index));
-            let found = found.ok_or(match topic.is_none() && session.is_by_id() {
-                true => ErrorCode::UnknownTopicId,
-                false => ErrorCode::UnknownTopicOrPartition,
+            let found = found.ok_or(if topic.is_none() && session.is_by_id() {
+                ErrorCode::UnknownTopicId
+            } else {
+                ErrorCode::UnknownTopicOrPartition
             });
             let id = topic.map_or(entry.topic.id, |topic| topic.name.id);
             let fetch = PartitionFetch {

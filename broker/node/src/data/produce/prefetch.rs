@@ -54,9 +54,13 @@ fn logs(cx: &Context<'_>, appends: &Appends<'_>) {
     let logs =
         appends.iter().filter_map(|(slot, records)| Some((cx.logs.get(*slot)?, records.len())));
     let logs: SmallVec<[_; PARTITIONS_MAX]> = logs.collect();
-    logs.iter().for_each(|(hosted, _)| prefetch(*hosted));
+    for (hosted, _) in &logs {
+        prefetch(*hosted);
+    }
     for step in [Prefetch::Segment, Prefetch::Tail, Prefetch::Entries(first.producer_id)] {
-        logs.iter().for_each(|(hosted, _)| hosted.partition.log.prefetch(step));
+        for (hosted, _) in &logs {
+            hosted.partition.log.prefetch(step);
+        }
     }
     for (hosted, bytes) in logs {
         hosted.partition.log.prefetch(Prefetch::Room(bytes.min(BYTES_MAX)));

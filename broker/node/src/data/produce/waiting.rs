@@ -243,9 +243,10 @@ impl Produces {
                 Err(Setback::Wait(reason)) => {
                     queue.reason = reason;
                     queue.line_of(held.offer.stage).push_front(held);
-                    return match cx.core.now() < queue.moved_at + STANDSTILL_MAX {
-                        true => self.queues.insert(of, queue),
-                        false => self.give_up(cx, of, queue),
+                    return if cx.core.now() < queue.moved_at + STANDSTILL_MAX {
+                        self.queues.insert(of, queue)
+                    } else {
+                        self.give_up(cx, of, queue)
                     };
                 }
             };

@@ -210,7 +210,9 @@ impl Journal {
         }
         let mut extents = std::mem::take(&mut self.extents);
         log.unjournaled(kind, &mut extents);
-        extents.iter().for_each(|extent| self.room.pin(slot, usage, extent));
+        for extent in &extents {
+            self.room.pin(slot, usage, extent);
+        }
         for extent in extents.drain(..) {
             self.add_extent(cx, slot, &extent);
             self.group.extents.push((slot, extent));

@@ -47,9 +47,10 @@ impl DiskReader {
         }
         let ReadPlan::Disk(plan) = &read.plan else { return Some(read) };
         let Some(shared) = self.in_flight_for(start, plan) else { return Some(read) };
-        match shared.waiting.len() < WAITING_MAX {
-            true => shared.waiting.push(read),
-            false => end_read(cx, read.purpose, Ok(Vec::new())),
+        if shared.waiting.len() < WAITING_MAX {
+            shared.waiting.push(read);
+        } else {
+            end_read(cx, read.purpose, Ok(Vec::new()));
         }
         None
     }

@@ -124,7 +124,9 @@ fn busy_classes_are_served_by_their_shares_however_long_one_was_alone() {
     let mut bench = Bench::new();
     let mut serve = |classes: &[Class], count| {
         let mut served = [0; CLASSES.len()];
-        classes.iter().for_each(|class| bench.push(*class));
+        for class in classes {
+            bench.push(*class);
+        }
         for _ in 0..count {
             let class = bench.pop().expect("the disk is idle");
             let ticket = bench.begin(class);

@@ -320,9 +320,10 @@ impl Moves {
             let may_reopen = may_reopen && !log.failure().is_some_and(|it| it.is_flush());
             let result = closed.map_err(|error| (error, may_reopen)).and_then(|()| {
                 let mut target = dirs.open[route.target].blocking();
-                let decided = match is_saved && fences.into_iter().all(|it| it().is_ok()) {
-                    true => copy.finish((&mut disk, &mut target), &segments),
-                    false => Err(DiskError::new(DiskErrorKind::Io).into()),
+                let decided = if is_saved && fences.into_iter().all(|it| it().is_ok()) {
+                    copy.finish((&mut disk, &mut target), &segments)
+                } else {
+                    Err(DiskError::new(DiskErrorKind::Io).into())
                 };
                 let decided =
                     decided.and_then(|()| Ok(route.decide(&dirs).map_err(|it| disk_error(&it))?));

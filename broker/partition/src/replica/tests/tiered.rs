@@ -108,7 +108,9 @@ impl Tiered {
     }
 
     fn append(&mut self, count: usize) {
-        (0..count).for_each(|_| self.append_with(BatchOptions::default()));
+        for _ in 0..count {
+            self.append_with(BatchOptions::default());
+        }
     }
 
     fn begin_transaction(&mut self, producer_id: i64) {

@@ -153,7 +153,9 @@ pub fn restore(image: &mut Image, defaults: &Settings) {
     image.configs.remove(&(RESOURCE_BROKER, NOTES.to_string()));
     let brokers: Vec<String> = of_brokers(image).map(|(id, _)| id.to_string()).collect();
     for (name, value) in defaults {
-        brokers.iter().for_each(|id| image.set_config(RESOURCE_BROKER, id, name, None));
+        for id in &brokers {
+            image.set_config(RESOURCE_BROKER, id, name, None);
+        }
         image.set_config(RESOURCE_BROKER, "", name, Some(value));
     }
 }

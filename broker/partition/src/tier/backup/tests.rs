@@ -23,7 +23,7 @@ impl Bucket {
                     return Err(BucketError::ConditionFailed);
                 }
                 self.object = Some(bytes);
-                self.puts = self.puts + 1;
+                self.puts += 1;
                 Ok(Response::Stored(Version(self.puts.to_string())))
             }
             other => panic!("a writer never sends {other:?}"),

@@ -251,14 +251,14 @@ impl<S> Entries<S> {
         };
         entry.weight = (self.limits.weight)(bytes);
         self.chunks.bytes += entry.weight;
-        self.requests = self.requests + 1;
-        self.in_flight_bytes = self.in_flight_bytes + bytes;
+        self.requests += 1;
+        self.in_flight_bytes += bytes;
         download
     }
 
     pub fn ended(&mut self, now_ms: i64, of: &Download, result: Result<Content<S>, Fault>) -> bool {
-        self.requests = self.requests - 1;
-        self.in_flight_bytes = self.in_flight_bytes - of.bytes();
+        self.requests -= 1;
+        self.in_flight_bytes -= of.bytes();
         let mut entry = self.all.remove(&of.id).expect("an entry stays during its download");
         let is_awaited = entry.is_awaited;
         self.chunks.bytes -= entry.weight;

@@ -370,7 +370,7 @@ impl<S: AsRef<[u8]> + Clone> Records<S> {
             let fits = self.bytes + bytes.len() <= bytes_max || (min_one && self.bytes == 0);
             let is_taken = fits && header.last_offset() < upto;
             if is_taken {
-                self.bytes = self.bytes + bytes.len();
+                self.bytes += bytes.len();
                 self.next_offset = header.next_offset();
             }
             is_taken

@@ -267,7 +267,9 @@ fn a_missed_chunk_stays_for_its_reader_even_if_it_exceeds_the_limit() {
 fn a_reader_that_asks_for_many_chunks_and_goes_away_delays_no_other_partition() {
     let mut world = World::dense(2, 10);
     for _ in 0..30 {
-        (0..400).step_by(4).for_each(|from| drop(world.try_read(1, from)));
+        for from in (0..400).step_by(4) {
+            let _ = world.try_read(1, from);
+        }
         world.round_trip();
     }
     let began_ms = world.now_ms;

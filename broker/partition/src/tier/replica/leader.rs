@@ -141,9 +141,10 @@ impl<M: Memory> Replica<'_, M> {
             (Task::ListOrphans(_), Err(error)) => self.tier.postpone_deletions(self.context, error),
             (Task::Upload(mut uploading), Ok(_)) => {
                 uploading.puts_in_flight -= 1;
-                match uploading.puts_in_flight == 0 && uploading.segment.is_some() {
-                    true => self.tier.uploaded = uploading.segment,
-                    false => self.tier.task = Task::Upload(uploading),
+                if uploading.puts_in_flight == 0 && uploading.segment.is_some() {
+                    self.tier.uploaded = uploading.segment;
+                } else {
+                    self.tier.task = Task::Upload(uploading);
                 }
             }
             (Task::ReadProducers, answer) => {
@@ -282,9 +283,10 @@ impl<M: Memory> Replica<'_, M> {
         deletions.problem.take_if(|_| deletions.names.is_empty());
         let is_whole = self.tier.missing.is_empty();
         let intervals = if is_whole { SWEEP_INTERVALS } else { SECOND_SWEEP_INTERVALS };
-        deletions.next_sweep_ms = match listed_ms < deletions.settled_ms {
-            true => deletions.settled_ms,
-            false => listed_ms + intervals * self.context.interval_ms,
+        deletions.next_sweep_ms = if listed_ms < deletions.settled_ms {
+            deletions.settled_ms
+        } else {
+            listed_ms + intervals * self.context.interval_ms
         };
     }
 }

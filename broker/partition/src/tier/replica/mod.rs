@@ -54,9 +54,10 @@ impl Tier {
             Purpose::Task if ticket.serial != replica.tier.serial => {}
             Purpose::Task => {
                 let task = std::mem::replace(&mut replica.tier.task, Task::None);
-                let result = match leads {
-                    true => replica.continue_leader(task, answer),
-                    false => replica.continue_follower(task, answer),
+                let result = if leads {
+                    replica.continue_leader(task, answer)
+                } else {
+                    replica.continue_follower(task, answer)
                 };
                 if let Err(problem) = result {
                     self.fail(context, problem);

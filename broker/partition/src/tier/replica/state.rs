@@ -414,7 +414,9 @@ impl Tier {
                     has_producers: end.producers.is_some(),
                 });
                 put(keys.index(name), end.index.encode());
-                end.producers.into_iter().for_each(|bytes| put(keys.producers(name), bytes));
+                if let Some(bytes) = end.producers {
+                    put(keys.producers(name), bytes);
+                }
             }
             Err(error) => self.fail(context, Problem::Local(error)),
         }

@@ -166,8 +166,7 @@ fn everything(offsets: std::ops::Range<usize>) -> Taken {
 }
 
 fn until(what: &str, mut is_so: impl FnMut() -> Result<bool, Failure>) -> Result<(), Failure> {
-    retry(WAIT_MAX, POLL_INTERVAL, || match is_so()? {
-        true => Ok(()),
-        false => Err(format!("no {what} within {WAIT_MAX:?}").into()),
+    retry(WAIT_MAX, POLL_INTERVAL, || {
+        if is_so()? { Ok(()) } else { Err(format!("no {what} within {WAIT_MAX:?}").into()) }
     })
 }

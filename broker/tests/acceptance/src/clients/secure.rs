@@ -80,15 +80,17 @@ impl Case {
     /// Judges the outcomes of this check's attempts, which wrote `value`.
     fn judge(&self, outcomes: &[String], value: &str) -> Line {
         let successes = ["written".to_string(), format!("read {value}")];
-        let is_kept = match self.is_refusal() {
-            true => outcomes.iter().all(|it| it != "written" && !it.starts_with("read ")),
-            false => outcomes == successes,
+        let is_kept = if self.is_refusal() {
+            outcomes.iter().all(|it| it != "written" && !it.starts_with("read "))
+        } else {
+            outcomes == successes
         };
         let check = self.0.to_string();
         let answer = outcomes.join(", ");
-        match is_kept {
-            true => Line { check, result: Outcome::Pass, detail: String::new(), answer },
-            false => program::failed(&check, &answer),
+        if is_kept {
+            Line { check, result: Outcome::Pass, detail: String::new(), answer }
+        } else {
+            program::failed(&check, &answer)
         }
     }
 }
@@ -147,9 +149,10 @@ fn attempt(
     let mut outcomes = text.lines().filter_map(|line| line.strip_prefix("outcome: "));
     let judge = |case: &&Case| {
         let own: Vec<String> = outcomes.by_ref().take(case.3.len()).map(String::from).collect();
-        match own.len() == case.3.len() {
-            true => case.judge(&own, &case.2.topic_and_group(&case.own_name(program.name)).0),
-            false => program::failed(case.0, "said nothing of it"),
+        if own.len() == case.3.len() {
+            case.judge(&own, &case.2.topic_and_group(&case.own_name(program.name)).0)
+        } else {
+            program::failed(case.0, "said nothing of it")
         }
     };
     Ok(cases.iter().map(judge).collect())

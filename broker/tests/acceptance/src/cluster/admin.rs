@@ -67,7 +67,9 @@ fn throttled_reassignment(
     const RECORDS: u64 = 10_000;
     let mut targets = cluster.create_topic("throttled", "--replica-assignment 1,2,3")?;
     produce(cluster, "throttled", RECORDS)?;
-    targets.iter_mut().for_each(|it| it.replicas.push(it.replicas[0] % 3 + 1));
+    for it in &mut targets {
+        it.replicas.push(it.replicas[0] % 3 + 1);
+    }
     cluster.reassignment(&format!("--execute --throttle {THROTTLE}"), &targets)?;
     let began = Instant::now();
     let mut times = BTreeMap::new();

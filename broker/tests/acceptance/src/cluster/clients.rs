@@ -89,9 +89,9 @@ fn matrix(
     });
     for (name, lines) in results {
         let with = |outcome| lines.values().filter(move |line| line.result == outcome);
-        with(Outcome::Fail).for_each(|line| {
+        for line in with(Outcome::Fail) {
             promises.note(&format!("FAIL {name} {}", line.check), line.detail.clone())
-        });
+        }
         let passed = with(Outcome::Pass).count() as u64;
         let failed = with(Outcome::Fail).count() as u64;
         promises.exactly(&format!("checks passed by {name}"), passed, passed + failed);

@@ -207,9 +207,10 @@ impl<'a> Cluster<'a> {
         let kafka = Kafka::fetch(place)?;
         let loadgen = Loadgen::new(place.binaries(), None);
         let folder = TemporaryFolder::new(&std::path::absolute(place.work())?, "cluster")?;
-        let controller_ids = match topology.quorum.is_combined() {
-            true => (1..).take(topology.brokers.len()),
-            false => (FIRST_CONTROLLER..).take(topology.controllers.into()),
+        let controller_ids = if topology.quorum.is_combined() {
+            (1..).take(topology.brokers.len())
+        } else {
+            (FIRST_CONTROLLER..).take(topology.controllers.into())
         };
         let mut cluster = Self {
             prober: None,
@@ -337,12 +338,13 @@ impl<'a> Cluster<'a> {
         } else {
             flags += &format!(" --join {}", self.controller_addresses());
         }
-        flags += &match id < FIRST_CONTROLLER {
-            true => format!(
+        flags += &if id < FIRST_CONTROLLER {
+            format!(
                 " {} --shards {shards} --memory {memory_mib}M --cpus none --spin-micros 0",
                 self.listener_flags(id)
-            ),
-            false => " --roles controller".into(),
+            )
+        } else {
+            " --roles controller".into()
         };
         if self.options.fetching.contains(&id) {
             flags += " --replication fetch";
@@ -412,9 +414,10 @@ impl<'a> Cluster<'a> {
         if is_broker {
             roles.push("broker");
             let name = if self.options.secrets.is_some() { secured::LISTENER } else { "PLAINTEXT" };
-            listeners.push(match self.options.has_distant_listener {
-                true => self.both_listeners(id, DISTANT_PORT),
-                false => format!("{name}://{}", self.address(id)),
+            listeners.push(if self.options.has_distant_listener {
+                self.both_listeners(id, DISTANT_PORT)
+            } else {
+                format!("{name}://{}", self.address(id))
             });
         }
         if self.controller_ids.contains(&id) {
@@ -427,11 +430,10 @@ impl<'a> Cluster<'a> {
             format!("process.roles={}", roles.join(",")),
             format!("node.id={id}"),
             format!("listeners={}", listeners.join(",")),
-            match is_dynamic {
-                true => {
-                    format!("controller.quorum.bootstrap.servers={}", self.controller_addresses())
-                }
-                false => format!("controller.quorum.voters={}", self.voters()),
+            if is_dynamic {
+                format!("controller.quorum.bootstrap.servers={}", self.controller_addresses())
+            } else {
+                format!("controller.quorum.voters={}", self.voters())
             },
             format!("log.dirs={}", self.log_dirs(id).join(",")),
         ]);
@@ -578,9 +580,12 @@ impl Cluster<'_> {
 
     /// The value of `--voters`.
     fn voters(&self) -> String {
-        let voter = |id: &u8| match self.options.uses_names {
-            true => format!("{id}@{}:{COMBINED_PORT}", sandbox::name(*id)),
-            false => format!("{id}@{}", self.controller_address(*id)),
+        let voter = |id: &u8| {
+            if self.options.uses_names {
+                format!("{id}@{}:{COMBINED_PORT}", sandbox::name(*id))
+            } else {
+                format!("{id}@{}", self.controller_address(*id))
+            }
         };
         comma_separated(self.controller_ids.iter().map(voter))
     }

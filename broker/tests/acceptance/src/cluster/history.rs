@@ -74,7 +74,9 @@ mod tests {
 
     fn history(lines: &[&str]) -> History {
         let mut history = History::default();
-        lines.iter().for_each(|line| history.push(&line.replace(' ', "\t")).unwrap());
+        for line in lines {
+            history.push(&line.replace(' ', "\t")).unwrap();
+        }
         history
     }
 

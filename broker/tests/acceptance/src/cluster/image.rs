@@ -98,8 +98,12 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     let theirs = play(place, Quorum::Apache)?;
     let ours = play(place, Quorum::Ringlog)?;
     for (((step, _), theirs), ours) in STEPS.iter().zip(theirs).zip(ours) {
-        theirs.difference(&ours).for_each(|record| println!("  {step}, only Apache:  {record}"));
-        ours.difference(&theirs).for_each(|record| println!("  {step}, only Ringlog: {record}"));
+        for record in theirs.difference(&ours) {
+            println!("  {step}, only Apache:  {record}");
+        }
+        for record in ours.difference(&theirs) {
+            println!("  {step}, only Ringlog: {record}");
+        }
         let what = format!("records of {} that differ after: {step}", theirs.len());
         promises.exactly(&what, theirs.symmetric_difference(&ours).count() as u64, 0);
     }

@@ -117,7 +117,9 @@ fn election_under_load(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Re
     let all = create(cluster, "loaded", 600)?;
     let mut targets = cluster.await_full_isrs()?;
     targets.retain(|it| it.topic == "loaded");
-    targets.iter_mut().for_each(|it| it.replicas = vec![2, 1, 3]);
+    for it in &mut targets {
+        it.replicas = vec![2, 1, 3];
+    }
     cluster.reassignment("--execute", &targets)?;
     let load = "--topic loaded --acks 1 --batch-messages 10 --partitions-per-request 600 \
                 --connections 1 --inflight 2 --rate 200000 --duration 120";

@@ -51,7 +51,7 @@ struct Producer {
 
 impl Producer {
     fn bump_epoch(&mut self) {
-        self.epoch = self.epoch + 1;
+        self.epoch += 1;
         self.sequence = 0;
     }
 }
@@ -114,7 +114,7 @@ impl History {
             0 => producer.bump_epoch(),
             // Switch to a new producer id. Compaction must keep the old producer's last batch.
             1 | 2 => {
-                producer.id = producer.id + 1;
+                producer.id += 1;
                 producer.epoch = 0;
                 producer.sequence = 0;
             }

@@ -116,9 +116,10 @@ impl<'a> Harness<'a> {
         let end = Instant::now() + span;
         let is_over = |due| due >= end || Instant::now() >= end + span;
         let samples = probe::run(setup.address(), GOOD_INTERVAL, Overdue::Send, is_over);
-        match samples.iter().all(|sample| sample.latency.is_some()) {
-            true => Ok(probe::p99_us(&samples)),
-            false => Err("a request of the good client failed".into()),
+        if samples.iter().all(|sample| sample.latency.is_some()) {
+            Ok(probe::p99_us(&samples))
+        } else {
+            Err("a request of the good client failed".into())
         }
     }
 

@@ -37,7 +37,9 @@ pub fn seeds(root: &Path) -> Result<Seeds, Failure> {
             continue;
         }
         if CHANGING.contains(&key) {
-            rest.iter_mut().filter(|byte| byte.is_ascii_lowercase()).for_each(|it| *it = b'/');
+            for it in rest.iter_mut().filter(|byte| byte.is_ascii_lowercase()) {
+                *it = b'/';
+            }
         }
         seeds.entry(key).or_default().push(content);
     }

@@ -137,7 +137,9 @@ mod tests {
         let mut ledger = Ledger::default();
         ledger.add_jobs(1);
         for (worker, lines) in [first, second].into_iter().enumerate() {
-            lines.iter().for_each(|line| ledger.push(worker, line).unwrap());
+            for line in lines {
+                ledger.push(worker, line).unwrap();
+            }
         }
         ledger.judge(100, &[500..=600])
     }

@@ -180,9 +180,10 @@ fn compare(
         transcript
     };
     let saved = place.root().join("broker/tests/clients/queues").join(file);
-    let theirs = match arguments.quick && !arguments.save_answers {
-        true => fs::read_to_string(&saved)?,
-        false => transcript_of(Kind::Kafka, "kafka")?,
+    let theirs = if arguments.quick && !arguments.save_answers {
+        fs::read_to_string(&saved)?
+    } else {
+        transcript_of(Kind::Kafka, "kafka")?
     };
     if arguments.save_answers {
         process::write_file(&saved, theirs.as_bytes())?;

@@ -116,7 +116,9 @@ impl Stream {
         let producer = &mut self.producers[at];
         let is_aborted = producer.transactions.is_multiple_of(3);
         producer.transactions += 1;
-        producer.open.drain(..).for_each(|batch| self.written[batch].is_aborted = is_aborted);
+        for batch in producer.open.drain(..) {
+            self.written[batch].is_aborted = is_aborted;
+        }
         connection.end_transaction(self.topic, (at as i64, 0), !is_aborted)
     }
 
@@ -142,9 +144,10 @@ impl Stream {
             let found = found.map(|it| (it.header().base_offset, it.header().crc));
             let expected = expected.next();
             count += u64::from(found.is_some());
-            match found == expected {
-                true => Ok(()),
-                false => Err(format!("read the offset and CRC {found:?}, not {expected:?}").into()),
+            if found == expected {
+                Ok(())
+            } else {
+                Err(format!("read the offset and CRC {found:?}, not {expected:?}").into())
             }
         };
         connection.read(self.topic, isolation, FETCH_BYTES, |batches, aborted| {

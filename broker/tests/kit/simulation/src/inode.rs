@@ -103,7 +103,7 @@ impl FileNode {
             let count = bytes.len().min(BLOCK_BYTES - within);
             let mut block = Rc::new(*self.visible.block(index));
             Rc::make_mut(&mut block)[within..within + count].copy_from_slice(&bytes[..count]);
-            at = at + count;
+            at += count;
             bytes = &bytes[count..];
             let end = self.size().clamp(at, (index + 1) * BLOCK_BYTES);
             self.change(Change::Write { index, block, end });
@@ -132,7 +132,9 @@ impl FileNode {
 
     /// Makes the oldest `count` unflushed changes durable.
     pub fn flush_first(&mut self, count: usize) {
-        self.unflushed.drain(..count).for_each(|change| self.durable.apply(&change));
+        for change in self.unflushed.drain(..count) {
+            self.durable.apply(&change);
+        }
     }
 
     /// As on Linux, pages that could not be written back count as clean: no later flush writes
@@ -145,7 +147,9 @@ impl FileNode {
     pub fn drop_clean_pages(&mut self) {
         let size = self.size();
         self.visible = self.durable.clone();
-        self.unflushed.iter().for_each(|change| self.visible.apply(change));
+        for change in &self.unflushed {
+            self.visible.apply(change);
+        }
         if self.size() != size {
             self.resize(size);
         }
@@ -220,7 +224,9 @@ impl DirNode {
 
     /// Makes all changes durable.
     pub fn flush(&mut self) {
-        self.unflushed.drain(..).for_each(|change| apply(&mut self.durable, change));
+        for change in self.unflushed.drain(..) {
+            apply(&mut self.durable, change);
+        }
     }
 
     /// Keeps `kept_percent` of the unflushed changes, as far as `order` allows.

@@ -130,7 +130,7 @@ impl Quorum {
         let log = &mut self.log;
         let others: Vec<_> = VOTERS.into_iter().filter(|id| *id != log.leader).collect();
         log.leader = sim::random().pick(&others);
-        log.epoch = log.epoch + 1;
+        log.epoch += 1;
         let change = LeaderChangeMessage { leader_id: log.leader, ..Default::default() };
         let batch =
             control_batch(log.high_watermark, log.epoch, ControlRecord::LeaderChange(change));

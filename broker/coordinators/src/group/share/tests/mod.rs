@@ -167,9 +167,12 @@ impl Fixture {
     /// Serves the call in flight, except that the requests for the partitions `failing` fail.
     fn finish(&mut self, failing: &[PartitionId]) {
         let requests = self.call.take().expect("a call").requests.into_iter();
-        let results = requests.map(|(partition, request)| match failing.contains(&partition) {
-            true => (partition, Err(UNAVAILABLE)),
-            false => (partition, self.serve(partition, &request)),
+        let results = requests.map(|(partition, request)| {
+            if failing.contains(&partition) {
+                (partition, Err(UNAVAILABLE))
+            } else {
+                (partition, self.serve(partition, &request))
+            }
         });
         let results = results.collect();
         self.answer(results);

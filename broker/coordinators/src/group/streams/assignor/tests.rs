@@ -32,7 +32,9 @@ impl Group {
         for (id, &tasks) in tasks.iter().enumerate() {
             group.subtopologies.insert(id.to_string(), TaskCount { tasks, stateful: true });
         }
-        processes.chars().for_each(|process| group.join(process));
+        for process in processes.chars() {
+            group.join(process);
+        }
         group
     }
 
@@ -135,7 +137,9 @@ fn each_subtopology_is_spread_over_the_members() {
             assert_eq!(target.active.len(), 3, "{group:?}");
             assert!(target.active.values().all(|partitions| partitions.len() == 4 / members));
         }
-        "cd".chars().for_each(|process| group.join(process));
+        for process in "cd".chars() {
+            group.join(process);
+        }
     }
 }
 
@@ -187,7 +191,9 @@ fn previous_targets_that_contradict_each_other_or_the_topology_do_no_harm() {
 #[test]
 fn a_new_member_of_a_large_group_takes_only_its_share() {
     let mut group = Group::new(&[500; 20], "", 2);
-    (0..499).for_each(|member| group.join(member / 4));
+    for member in 0..499 {
+        group.join(member / 4);
+    }
     group.rebalance();
     group.join("new");
     let (active, standby) = group.rebalance();

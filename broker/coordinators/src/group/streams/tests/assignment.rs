@@ -113,7 +113,9 @@ fn members_are_fenced_when_they_are_silent_or_do_not_revoke() {
 #[test]
 fn many_members_that_time_out_together_leave_in_several_batches() {
     let mut bench = Fixture::with(GroupConfig { batch_bytes_max: 4_000, ..GroupConfig::default() });
-    (0..100).for_each(|number| drop(bench.beat(&mut Thread::new(&format!("x{number}")))));
+    for number in 0..100 {
+        bench.beat(&mut Thread::new(&format!("x{number}")));
+    }
     bench.0.pass(i64::from(bench.topics.streams.session_timeout_ms));
     assert_eq!(bench.describe().group_state, "Empty");
 }

@@ -46,7 +46,9 @@ fn one_creation_is_in_flight_and_a_failed_one_is_reported_and_repeated_after_a_p
     let mut all = ["x", "y"].map(Thread::new);
     bench.topics.delete("store");
     for _ in 0..3 {
-        all.iter_mut().for_each(|member| drop(bench.beat(member)));
+        for member in &mut all {
+            bench.beat(member);
+        }
         bench.pass(5_000);
     }
     assert_eq!(bench.creations.len(), 1);
@@ -74,7 +76,9 @@ fn more_partitions_than_a_controller_creates_at_once_take_several_requests() {
         bench.beat(&mut x);
         let topics = bench.creations.pop().unwrap().topics;
         assert_eq!(topics.len(), count);
-        topics.iter().for_each(|topic| bench.topics.create(&topic.name, topic.num_partitions));
+        for topic in &topics {
+            bench.topics.create(&topic.name, topic.num_partitions);
+        }
         end_creation(&mut bench, Vec::new());
         bench.pass(500);
     }

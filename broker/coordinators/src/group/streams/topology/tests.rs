@@ -269,7 +269,9 @@ fn random_topologies_are_refused_or_get_what_they_ask_for() {
             assert_eq!(check(&request).as_ref(), Err(error), "seed {seed}");
         }
         if let Ok(Configured::Waiting(waiting)) = first {
-            waiting.create.iter().for_each(|it| topics.create(&it.name, it.num_partitions));
+            for it in &waiting.create {
+                topics.create(&it.name, it.num_partitions);
+            }
         }
         let Ok(configured) = topology.configure(&topics) else { continue };
         let Some(tasks) = configured.tasks() else {

@@ -291,9 +291,12 @@ impl World {
     pub(super) fn crash(&mut self) -> Result<(), String> {
         self.figures.crashes += 1;
         let mut left: BTreeSet<Ticket> = BTreeSet::new();
-        let mut left_twice = |ticket: Ticket| match left.insert(ticket) {
-            true => Ok(()),
-            false => Err(format!("one answer: {ticket:?} is handed out twice")),
+        let mut left_twice = |ticket: Ticket| {
+            if left.insert(ticket) {
+                Ok(())
+            } else {
+                Err(format!("one answer: {ticket:?} is handed out twice"))
+            }
         };
         self.groups.unload().into_iter().try_for_each(&mut left_twice)?;
         let flight = std::mem::take(&mut self.flight);

@@ -137,9 +137,10 @@ impl Sim {
     }
 
     fn start_thread(&mut self) {
-        let app = match self.has_faults && self.random.chance(1, 6) {
-            true => App::random(&mut self.random),
-            false => self.app.unwrap_or(self.usual_app),
+        let app = if self.has_faults && self.random.chance(1, 6) {
+            App::random(&mut self.random)
+        } else {
+            self.app.unwrap_or(self.usual_app)
         };
         self.started += 1;
         // The assignor visits members by id, so the ids must not follow the order of joining.
@@ -240,7 +241,9 @@ impl Sim {
             self.start_thread();
         }
         // A heartbeat may remove its thread, which moves only those behind it.
-        (0..self.threads.len()).rev().for_each(|index| self.heartbeat(index));
+        for index in (0..self.threads.len()).rev() {
+            self.heartbeat(index);
+        }
     }
 
     /// Checks that no task is active twice, and that no process holds a task twice.
@@ -272,7 +275,9 @@ impl Sim {
         }
         let mut found = BTreeMap::new();
         for thread in &self.threads {
-            thread.owned.iter().for_each(|task| *found.entry(*task).or_insert(0) += 1);
+            for task in &thread.owned {
+                *found.entry(*task).or_insert(0) += 1;
+            }
             let is_stale = thread.app.epoch < app.epoch;
             assert_eq!(thread.statuses, Vec::from_iter(is_stale.then_some(STATUS_STALE_TOPOLOGY)));
         }

@@ -72,9 +72,10 @@ fn own_group(root: &str) -> PathBuf {
     let path = text.lines().find_map(|line| {
         let (_, rest) = line.split_once(':')?;
         let (controllers, path) = rest.split_once(':')?;
-        let is_ours = match root.ends_with("memory") {
-            true => controllers.split(',').any(|name| name == "memory"),
-            false => controllers.is_empty(),
+        let is_ours = if root.ends_with("memory") {
+            controllers.split(',').any(|name| name == "memory")
+        } else {
+            controllers.is_empty()
         };
         is_ours.then(|| path.trim_start_matches('/').to_string())
     });
