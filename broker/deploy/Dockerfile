@@ -1,5 +1,5 @@
 # From the root of the repository: docker build -f broker/deploy/Dockerfile -t ringlog .
-# ../docs/containers.md says how to run the image.
+# ../docs/starting/containers.md says how to run the image.
 
 # The base has glibc and bash, which Testcontainers needs. It lacks the public certificate authorities.
 ARG BASE=docker.io/library/debian:13-slim

@@ -1,4 +1,4 @@
-# Three Ringlog nodes, each a broker and a controller. ../docs/containers.md explains this file.
+# Three Ringlog nodes, each a broker and a controller. ../docs/starting/containers.md explains this file.
 #
 #   docker compose -f broker/deploy/compose.cluster.yaml up --wait
 #

@@ -1,4 +1,4 @@
-# One Ringlog node. ../docs/containers.md explains this file.
+# One Ringlog node. ../docs/starting/containers.md explains this file.
 #
 #   docker compose -f broker/deploy/compose.yaml up --wait
 #

@@ -1,5 +1,5 @@
-//! Runs clusters of `ringlog` processes through the procedures of `docs/controllers.md`. Random
-//! faults and the speed of a failover are tested in the simulation (`sim`).
+//! Runs clusters of `ringlog` processes through the procedures of `docs/operating/controllers.md`.
+//! Random faults and the speed of a failover are tested in the simulation (`sim`).
 
 use std::cell::Cell;
 use std::fs;

@@ -139,7 +139,7 @@ fn default_cell(default: Option<&str>) -> String {
 /// Whether the page on logins describes a setting.
 fn is_read_for_logins(name: &str) -> bool {
     let is_of_name = |text: &str| text.contains(&code(name)) || text.contains(&format!("{name}="));
-    is_of_name(include_str!("../docs/logins.md")) || name.starts_with("sasl.mechanism.")
+    is_of_name(include_str!("../docs/operating/logins.md")) || name.starts_with("sasl.mechanism.")
 }
 
 fn broker_settings() -> String {
@@ -203,7 +203,7 @@ fn group_settings() -> String {
 fn the_page_of_settings_is_current() {
     let intro = "# Settings\n\nSettings have the same names as in Kafka, and Ringlog's own begin \
                  with `ringlog.`. Ringlog accepts a setting that has no effect and logs a warning. \
-                 [Configuration](../configuration.md) explains where to set them.\n";
+                 [Configuration](../operating/configuration.md) explains where to set them.\n";
     let sections = [broker_settings(), topic_settings(), group_settings()];
     check_page("settings.md", &format!("{intro}{}", sections.concat()));
 }
@@ -260,7 +260,8 @@ fn the_page_of_metrics_is_current() {
     }
     let intro = "# Metrics\n\nThe broker serves these metrics at `/metrics` in the text format of \
                  Prometheus. A metric that Kafka has too has the name that the Prometheus JMX \
-                 exporter usually gives it. [Monitoring](../monitoring.md) says what to watch.\n";
+                 exporter usually gives it. [Monitoring](../operating/monitoring.md) says what to \
+                 watch.\n";
     let table = table(["Metric", "Type", "Labels", "Description"], rows.into_values());
     check_page("metrics.md", &format!("{intro}{table}"));
 }
@@ -291,7 +292,7 @@ fn the_page_of_apis_is_current() {
                  every version of ApiVersions.\n\nA broker \
                  forwards some requests to the active controller. On a single node, that \
                  controller runs in the same process.\n\nThe column \"Right\" says what a client \
-                 needs if the node [enforces ACLs](../acls.md).\n";
+                 needs if the node [enforces ACLs](../operating/acls.md).\n";
     let served = TABLE.iter().filter(|row| row.is_served_by(ListenerKind::Broker));
     let table = table(["Key", "API", "Versions", "Forwarded", "Right"], served.map(api_row));
     let controllers = "\n## The controller listener\n\nA controller of a cluster answers these \

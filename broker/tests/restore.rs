@@ -1,5 +1,5 @@
-//! Loses clusters of `ringlog` processes, and restores them from a directory as `docs/restore.md`
-//! says. `ringlog log verify` looks at the same buckets.
+//! Loses clusters of `ringlog` processes, and restores them from a directory as
+//! `docs/operating/restore.md` says. `ringlog log verify` looks at the same buckets.
 
 use std::collections::BTreeMap;
 use std::fs;

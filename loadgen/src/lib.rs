@@ -10,7 +10,7 @@
 //! | [`verify`] | The checks for lost, repeated and reordered messages. |
 //! | [`compare`] | Runs of several configurations, the page about them, and the self-test. |
 //!
-//! `broker/docs/load-generator.md` explains what the figures mean.
+//! `broker/docs/starting/load-generator.md` explains what the figures mean.
 #![forbid(unsafe_code)]
 // This program is a client, so it uses clocks, sockets and files directly.
 #![allow(clippy::disallowed_methods)]

@@ -7,7 +7,7 @@
 //! nothing for a request, moves no records between cores, and never polls.
 //!
 //! Compare Ringlog with the row in which one shard needs as much CPU time as Ringlog's does.
-//! `broker/docs/performance.md` discusses the results.
+//! `broker/docs/reference/performance.md` discusses the results.
 
 use std::collections::HashMap;
 use std::hint::black_box;

@@ -1,4 +1,4 @@
-//! The HTTP port, and who may use its console (`broker/docs/console.md`).
+//! The HTTP port, and who may use its console (`broker/docs/starting/console.md`).
 //!
 //! Invariant: away from loopback, or on a broker that has logins or ACLs, the console works without
 //! a login only with `--console open`.

@@ -1,6 +1,6 @@
 //! The configuration. In order of precedence: flags, `RINGLOG_*` variables, `KAFKA_*` variables, a
-//! file (Ringlog's TOML or Kafka's `server.properties`), defaults. `broker/docs/configuration.md`
-//! describes it for operators.
+//! file (Ringlog's TOML or Kafka's `server.properties`), defaults.
+//! `broker/docs/operating/configuration.md` describes it for operators.
 //!
 //! Invariant: a [`Config`] is complete and checked; nothing below `main` reads the environment.
 #![forbid(unsafe_code)]

@@ -1,4 +1,4 @@
-//! Reads the settings for SASL logins and delegation tokens (`broker/docs/logins.md`).
+//! Reads the settings for SASL logins and delegation tokens (`broker/docs/operating/logins.md`).
 //!
 //! Invariants: a listener whose protocol has SASL gets [`LoginSettings`], or the start stops. No
 //! message quotes the value of a setting that may hold a password.

@@ -1,4 +1,5 @@
-//! Decides what `/health` and `/ready` answer. `broker/docs/monitoring.md` explains the answers.
+//! Decides what `/health` and `/ready` answer. `broker/docs/operating/monitoring.md` explains the
+//! answers.
 //!
 //! `/health` is for people and alerts: it reports everything that makes clients fail. `/ready` is
 //! for probes that restart the broker: it must not fail for a problem elsewhere in the cluster.

@@ -1,4 +1,4 @@
-# ../../docs/kubernetes.md explains these values.
+# ../../docs/operating/kubernetes.md explains these values.
 
 image:
   # Where your cluster pulls the image from.

@@ -1,4 +1,4 @@
-# Prometheus alert rules for Ringlog. See ../../docs/monitoring.md.
+# Prometheus alert rules for Ringlog. See ../../docs/operating/monitoring.md.
 #
 # The rules expect one scrape job for each cluster, with "ringlog" in its name.
 # A critical alert means that clients fail or that a node is gone. A warning gives you hours.

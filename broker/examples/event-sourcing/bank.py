@@ -36,7 +36,7 @@ class Bank:
             "bootstrap.servers": BOOTSTRAP,
             "transactional.id": PREFIX + "bank",
             "linger.ms": 0,
-            "metadata.recovery.strategy": "none",  # See broker/docs/clients.md.
+            "metadata.recovery.strategy": "none",  # See broker/docs/reference/clients.md.
         })
         # This call fences every earlier Bank, so nobody can write on the basis of old balances.
         self.producer.init_transactions(60)

@@ -11,7 +11,7 @@ from helpers import BOOTSTRAP, PREFIX, read_table
 producer = Producer({
     "bootstrap.servers": BOOTSTRAP,
     "transactional.id": PREFIX + "features",
-    "metadata.recovery.strategy": "none",  # See broker/docs/clients.md.
+    "metadata.recovery.strategy": "none",  # See broker/docs/reference/clients.md.
 })
 producer.init_transactions(60)
 profiles = read_table(PREFIX + "card-profiles")

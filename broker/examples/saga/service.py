@@ -18,7 +18,7 @@ class Service:
         self.producer = Producer({
             "bootstrap.servers": BOOTSTRAP,
             "transactional.id": self.name,
-            "metadata.recovery.strategy": "none",  # See broker/docs/clients.md.
+            "metadata.recovery.strategy": "none",  # See broker/docs/reference/clients.md.
         })
         # This call aborts the transaction that a crashed predecessor has left open.
         self.producer.init_transactions(60)

@@ -1,4 +1,4 @@
-//! The one account of a shard's memory. `broker/docs/limits.md` explains it to operators.
+//! The one account of a shard's memory. `broker/docs/operating/limits.md` explains it to operators.
 //!
 //! Whatever takes memory holds a [`Charge`], and the caches get what is left. There are two rules:
 //!

@@ -16,7 +16,7 @@ use crate::common::{Client, eventually, free_ports, records, schema};
 
 /// The value of `--memory`, which the process claims in the background.
 const POOL_BYTES: u64 = 64 << 20;
-/// What one request may take in addition, according to `docs/limits.md`.
+/// What one request may take in addition, according to `docs/operating/limits.md`.
 pub const REQUEST_BYTES_MAX: u64 = 192 << 20;
 
 const SETTINGS: [&str; 8] = [

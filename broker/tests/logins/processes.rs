@@ -128,7 +128,7 @@ fn start_as(cluster: &mut Cluster, id: u16, broker: &str, controller: &str) {
     cluster.spawn(&flags, id, &[1, 2, 3]);
 }
 
-/// This is the procedure of `docs/security.md`.
+/// This is the procedure of `docs/operating/security.md`.
 #[test]
 fn the_users_of_nodes_can_be_deleted_only_after_a_rotation() {
     const REFUSAL: &str = "Nodes log in to each other as this user";

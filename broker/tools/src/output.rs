@@ -9,7 +9,8 @@ use std::process::ExitCode;
 use ringlog_client::{Error, ErrorKind, Result};
 use serde::Serialize;
 
-/// Prints an error, and returns the exit code of its kind. `docs/commands.md` lists the codes.
+/// Prints an error, and returns the exit code of its kind. `docs/starting/commands.md` lists the
+/// codes.
 pub fn report(error: &Error) -> ExitCode {
     error.message.lines().for_each(warn);
     ExitCode::from(match error.kind {

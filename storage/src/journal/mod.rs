@@ -1,4 +1,4 @@
-//! The format of a shard's journal, and its replay (`broker/docs/journal.md`).
+//! The format of a shard's journal, and its replay (`broker/docs/reference/journal.md`).
 //!
 //! A journal holds a copy of the bytes that logs have appended and not yet written to their
 //! segments. Each [`Entry`] says at which position of which segment its bytes belong. Appends never

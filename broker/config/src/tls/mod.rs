@@ -1,5 +1,5 @@
-//! The TLS of a node's listeners, and of its connections to other nodes. `broker/docs/tls.md`
-//! describes it for operators.
+//! The TLS of a node's listeners, and of its connections to other nodes.
+//! `broker/docs/operating/tls.md` describes it for operators.
 //!
 //! Invariant: a listener whose protocol has TLS is in [`Tls`], or the node does not start.
 

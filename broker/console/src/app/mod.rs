@@ -1,5 +1,5 @@
 //! The web console: the files in `broker/console/web`, and the JSON API under `/api/` that they
-//! use. `broker/docs/console.md` describes it for operators.
+//! use. `broker/docs/starting/console.md` describes it for operators.
 //!
 //! A request to the API passes the [`guard`], finds its user among the [`sessions`], and then runs
 //! one of the [`operations`] as a Kafka client of this cluster ([`clients`]).

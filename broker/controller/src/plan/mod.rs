@@ -1,4 +1,4 @@
-//! Plans where the replicas of partitions should be (`broker/docs/balancing.md`).
+//! Plans where the replicas of partitions should be (`broker/docs/operating/balancing.md`).
 //!
 //! A plan has goals in a fixed order: racks, room on the disks, each topic's replicas, each topic's
 //! leaders, and the load. `layout` judges a single change by them. This file searches for changes,

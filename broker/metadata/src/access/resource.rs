@@ -5,7 +5,7 @@ use std::fmt;
 use ringlog_wire::ErrorCode;
 
 /// Kafka's `AclOperation`, without the values that only filters use.
-#[allow(missing_docs, reason = "these are Kafka's names, and `docs/acls.md` explains them")]
+#[allow(missing_docs, reason = "these are Kafka's names, and the guide to ACLs explains them")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     All = 2,
@@ -58,7 +58,7 @@ impl Operation {
 }
 
 /// Kafka's `ResourceType`, without the values that only filters use.
-#[allow(missing_docs, reason = "these are Kafka's names, and `docs/acls.md` explains them")]
+#[allow(missing_docs, reason = "these are Kafka's names, and the guide to ACLs explains them")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceKind {
     Topic = 2,

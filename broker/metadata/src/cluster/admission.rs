@@ -2,7 +2,7 @@
 //!
 //! The broker decides this before it registers and before it changes its directory. A registration
 //! would replace the record of the directories that the previous broker had. `ringlog check` runs
-//! the same rules. `broker/docs/migrating-from-kafka.md` explains them to operators.
+//! the same rules. `broker/docs/starting/migrating-from-kafka.md` explains them to operators.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

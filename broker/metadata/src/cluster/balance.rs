@@ -1,5 +1,5 @@
 //! The settings in which the controller keeps its plan for moving replicas, and the reports that it
-//! gets from the brokers (`broker/docs/balancing.md`).
+//! gets from the brokers (`broker/docs/operating/balancing.md`).
 //!
 //! [`PLAN`], [`PENDING`] and [`THROTTLE`] are defaults of the cluster in the metadata log. They are
 //! all that a new controller needs to know to go on.

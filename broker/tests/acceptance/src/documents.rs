@@ -25,7 +25,8 @@ use std::time::{Duration, Instant};
 use ringlog_testkit::place::Place;
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 
-const PAGES: [&str; 3] = ["README.md", "broker/docs/getting-started.md", "broker/docs/security.md"];
+const PAGES: [&str; 3] =
+    ["README.md", "broker/docs/starting/getting-started.md", "broker/docs/operating/security.md"];
 /// The commands that run in the foreground until Ctrl-C, beside `ringlog local`.
 const SERVERS: [&str; 2] = ["cargo run --release", "ringlog"];
 /// Stands in for `cargo` under `--binaries`.

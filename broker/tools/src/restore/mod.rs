@@ -1,5 +1,6 @@
-//! `ringlog restore`: rebuilds a cluster from its bucket. `broker/docs/restore.md` explains it to
-//! operators, and [`ringlog_partition::tier::restore`] has the rules. It has these steps:
+//! `ringlog restore`: rebuilds a cluster from its bucket. `broker/docs/operating/restore.md`
+//! explains it to operators, and [`ringlog_partition::tier::restore`] has the rules. It has these
+//! steps:
 //!
 //! 1. Read the bucket, and refuse whatever would fail later. Without `--yes`, that is all.
 //! 2. Mark the data directory, so that no node starts on it.

@@ -1,5 +1,6 @@
 //! Empties a broker with `ringlog cluster decommission`, and fills it again with `balance`. Unless
-//! all nodes are Ringlogs, the commands make the moves themselves (`broker/docs/balancing.md`).
+//! all nodes are Ringlogs, the commands make the moves themselves
+//! (`broker/docs/operating/balancing.md`).
 
 use std::process::Command;
 use std::time::{Duration, Instant};

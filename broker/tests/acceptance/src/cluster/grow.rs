@@ -1,5 +1,5 @@
 //! A fourth node joins three under load, and the controller balances the cluster without a command
-//! (`broker/docs/balancing.md`).
+//! (`broker/docs/operating/balancing.md`).
 //!
 //! The topics differ a hundredfold in the size of their partitions. At the end, the bytes and the
 //! leaders of each broker must be near the mean, and no client may have seen an error.

@@ -1,6 +1,6 @@
 //! A rolling upgrade under load, and the rollback. An older Ringlog founds a cluster of three
 //! nodes, which then change to this version one at a time, and change back. The steps are those of
-//! `broker/docs/upgrading.md`.
+//! `broker/docs/operating/upgrading.md`.
 //!
 //! No acknowledged record may be lost or duplicated, no client may see an error, and the replicas
 //! must have the same bytes.
