@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use ringlog_bucket::Store;
 use ringlog_config::Config;
-use ringlog_node::clocks::Clocks;
+use ringlog_metrics::clocks::Clocks;
 use ringlog_partition::tier::bucket::Request;
 use ringlog_partition::tier::owner::{OWNER_KEY, Owner, OwnerProblem, Proof};
 use ringlog_shard::probe::{self, Level};

@@ -20,9 +20,10 @@ use ringlog_broker::{check, serve};
 use ringlog_client::Error;
 use ringlog_config::{
     Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
+    random_uuid,
 };
-use ringlog_node::loggers;
-use ringlog_node::{carry_out, random_uuid};
+use ringlog_dirs::blocking::carry_out;
+use ringlog_metrics::loggers;
 use ringlog_shard::placement::Cpus;
 use ringlog_tools::{
     acl, cluster, consume, group, local, log, output, probe, produce, quota, restore, settings,

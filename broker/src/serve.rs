@@ -33,20 +33,21 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
+use ringlog_cluster::membership::handle::{Cluster, MembershipMessage};
 use ringlog_config::{Config, FetchPath, Listener};
 use ringlog_console::Http;
 use ringlog_console::health::Survey;
+use ringlog_dirs::space::DiskSpace;
 use ringlog_metadata::Image;
 use ringlog_metadata::cluster::{admission, directories};
 use ringlog_metadata::quota::{Buckets, Window};
 use ringlog_metadata::topic_config::ConfigSources;
-pub use ringlog_node::clocks::Clocks;
-use ringlog_node::connections::Connections;
-use ringlog_node::status::SharedStatus;
-use ringlog_node::{
-    BrokerMessage, ClosedLog, Cluster, DiskSpace, MembershipMessage, Message, Shared, Startup,
-    connections,
-};
+pub use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::status::SharedStatus;
+use ringlog_net::connections;
+use ringlog_net::connections::Connections;
+use ringlog_net::own_controller::BrokerMessage;
+use ringlog_node::{ClosedLog, ShardMessage, Shared, Startup};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{PRODUCER_HISTORIES, Root, Step};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
@@ -76,7 +77,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A broker that serves.
 pub struct Server {
-    handle: ringlog_shard::Handle<Message>,
+    handle: ringlog_shard::Handle<ShardMessage>,
     shared: Arc<Shared>,
     http: Option<Http>,
     status: Arc<SharedStatus>,
@@ -199,7 +200,7 @@ impl Starting {
             tracing::info!(%address, name, %advertised, "listening");
         }
         if let Some(http) = &http {
-            http.serve(handle.remote());
+            http.serve(handle.remote().wrapping(ShardMessage::Query));
         }
         let config = shared.config.clone();
         let serving = Arc::clone(&status);
@@ -207,7 +208,7 @@ impl Starting {
             log_serving(&config, backend, partitions, (clocks.now)() - begun);
             serving.lock().has_served = true;
         });
-        let shards = handle.remote();
+        let shards = handle.remote().wrapping(ShardMessage::Cluster);
         let offline = Arc::clone(&shared.offline);
         let dirs = Arc::clone(&shared.dirs);
         let serve = MembershipMessage::Serve { shards, offline, dirs, is_intact, on_ready };
@@ -287,7 +288,7 @@ fn run_shards(
     shared: &Arc<Shared>,
     image: &Arc<Image>,
     mut startups: Vec<Startup>,
-) -> Result<ringlog_shard::Handle<Message>, String> {
+) -> Result<ringlog_shard::Handle<ShardMessage>, String> {
     let config = &shared.config;
     for (dir, log_dir) in shared.dirs.open.iter().enumerate() {
         for (name, file) in journals::create(&log_dir.data, config) {
@@ -347,10 +348,13 @@ impl Server {
     /// Collects what `/health` and `/ready` are decided by, for a test that has no HTTP. Call the
     /// result when the shards have had time to answer.
     pub fn begin_survey(&self) -> impl FnOnce() -> Survey + use<> {
-        ringlog_console::begin_survey(&self.handle.remote(), Arc::clone(&self.status))
+        ringlog_console::begin_survey(
+            &self.handle.remote().wrapping(ShardMessage::Query),
+            Arc::clone(&self.status),
+        )
     }
 
-    /// Waits until the shards have ended (they are asked with [`Message::Stop`]), then leaves the
+    /// Waits until the shards have ended (they are asked with `Notice::Stop`), then leaves the
     /// directory as a cleanly stopped Kafka does.
     ///
     /// # Errors

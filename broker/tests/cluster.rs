@@ -6,9 +6,9 @@ use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
 
+use ringlog_api::table::{ListenerKind, TABLE};
 use ringlog_metadata::cluster::balance;
 use ringlog_metadata::image::RESOURCE_TOPIC;
-use ringlog_node::api::table::{ListenerKind, TABLE};
 use ringlog_storage::journal;
 use ringlog_testkit::http;
 use ringlog_wire::api::create_topics::{

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use clap::{Arg, Command, CommandFactory};
+use ringlog_api::table::{Forwarding, ListenerKind, Row, TABLE};
 use ringlog_broker::cli::Cli;
 use ringlog_metadata::{
     broker_config, config_docs, group_config, no_effect, topic_config, unused_config,
 };
-use ringlog_node::api::table::{Forwarding, ListenerKind, Row, TABLE};
-use ringlog_node::metrics::recent::Recent;
-use ringlog_node::metrics::report;
-use ringlog_node::metrics::report::ProcessInfo;
-use ringlog_node::status::ProcessStatus;
+use ringlog_metrics::recent::Recent;
+use ringlog_metrics::report;
+use ringlog_metrics::report::ProcessInfo;
+use ringlog_metrics::status::ProcessStatus;
 use ringlog_wire::ErrorCode;
 
 use crate::common::exposition::{Page, get};

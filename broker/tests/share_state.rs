@@ -1,10 +1,10 @@
 //! The share coordinator's APIs (KIP-932), with the requests that another broker would send.
 
+use ringlog_api::share_state::{Delete, Initialize, Read, StateApi, Summary, Write};
 use ringlog_client::requests;
 use ringlog_coordinators::share::state::{
     ACKNOWLEDGED, AVAILABLE, StateBatch, StateRequest, StoredState,
 };
-use ringlog_node::api::share_state::{Delete, Initialize, Read, StateApi, Summary, Write};
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorResponse, KEY_SHARE};
 use ringlog_wire::error::ErrorCode;
 

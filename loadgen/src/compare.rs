@@ -193,7 +193,7 @@ impl Session<'_> {
                     Err(_) if interrupt::was_asked() => {}
                     Err(error) => row.failure = Some(error.to_string()),
                 }
-                for failure in &row.failure {
+                if let Some(failure) = &row.failure {
                     say!("  failed: {failure}");
                 }
                 page::write(&self.results, &self.folder)?;

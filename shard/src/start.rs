@@ -3,13 +3,12 @@
 //! Invariant: either all shards start or none serves. All sockets are bound and all rings are
 //! created before the first service is created.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
+use std::{fmt, io};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -69,31 +68,46 @@ impl std::error::Error for StartError {}
 
 /// Sends messages to shards from any thread.
 pub struct Remote<M> {
-    mailboxes: Arc<[Arc<Mailbox<M>>]>,
+    shards: usize,
+    post: Arc<dyn Fn(ShardId, M) + Send + Sync>,
+    stop: Arc<dyn Fn() + Send + Sync>,
 }
 
 impl<M> Clone for Remote<M> {
     fn clone(&self) -> Self {
-        Remote { mailboxes: self.mailboxes.clone() }
+        Remote { shards: self.shards, post: Arc::clone(&self.post), stop: Arc::clone(&self.stop) }
     }
 }
 
-impl<M: Send> Remote<M> {
+impl<M: Send + 'static> Remote<M> {
+    fn new(mailboxes: Arc<[Arc<Mailbox<M>>]>) -> Remote<M> {
+        let receivers = Arc::clone(&mailboxes);
+        Remote {
+            shards: mailboxes.len(),
+            post: Arc::new(move |to, message| receivers[to.index()].post(message)),
+            stop: Arc::new(move || mailboxes.iter().for_each(|mailbox| mailbox.stop())),
+        }
+    }
+
+    /// A handle for a sender that knows only one kind of message, which `wrap` turns into an `M`.
+    pub fn wrapping<N: 'static>(self, wrap: fn(N) -> M) -> Remote<N> {
+        let Remote { shards, post, stop } = self;
+        Remote { shards, post: Arc::new(move |to, message| post(to, wrap(message))), stop }
+    }
+
     /// How many shards there are.
     pub fn shards(&self) -> usize {
-        self.mailboxes.len()
+        self.shards
     }
 
     /// Sends a message; it arrives as one from the shard to itself.
     pub fn post(&self, to: ShardId, message: M) {
-        self.mailboxes[to.index()].post(message);
+        (self.post)(to, message);
     }
 
     /// Ends all loops after their current turn.
     pub fn stop(&self) {
-        for mailbox in self.mailboxes.iter() {
-            mailbox.stop();
-        }
+        (self.stop)();
     }
 }
 
@@ -105,14 +119,14 @@ pub struct Handle<M> {
     backend: Backend,
 }
 
-impl<M: Send> Handle<M> {
+impl<M: Send + 'static> Handle<M> {
     pub(crate) fn new(
         mailboxes: Arc<[Arc<Mailbox<M>>]>,
         threads: Vec<JoinHandle<io::Result<()>>>,
         local_addrs: Vec<SocketAddr>,
         backend: Backend,
     ) -> Handle<M> {
-        Handle { remote: Remote { mailboxes }, threads, local_addrs, backend }
+        Handle { remote: Remote::new(mailboxes), threads, local_addrs, backend }
     }
 
     /// The backend that the shards use.

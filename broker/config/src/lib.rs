@@ -11,6 +11,7 @@ mod environment;
 mod file;
 mod flags;
 mod http;
+mod ids;
 mod listeners;
 mod memory;
 mod origin;
@@ -32,11 +33,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use directory::absolute;
 use ringlog_metadata::access::Authorizer;
 use ringlog_metadata::defaults::BrokerDefaults;
-use ringlog_metadata::describe;
-use ringlog_metadata::rules;
 use ringlog_metadata::topic_config::{ConfigSources, DURABILITY};
+use ringlog_metadata::{describe, rules};
 use ringlog_partition::datadir::User;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
@@ -46,6 +47,7 @@ pub use self::flags::{
     ConsoleFlag, DurabilityFlag, FetchPath, Flags, Io, IoBackend, LogFormat, Replication,
 };
 pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen};
+pub use self::ids::random_uuid;
 pub use self::listeners::{Listener, ListenerId};
 use self::memory::{MEMORY_PER_DEFAULT_SHARD, MEMORY_PER_SHARD_MIN};
 pub use self::origin::Origins;
@@ -54,7 +56,6 @@ use self::role::{ControllerRole, Role};
 pub use self::sasl::{KeySource, LoginConfig};
 pub use self::sources::{Network, Sources, canonical_host_name};
 pub use self::tier::TierConfig;
-pub use directory::absolute;
 
 /// The most shards that one process may run.
 pub const SHARDS_MAX: usize = 256;

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use ringlog_metadata::cluster::availability::{PartitionList, Shortage};
 use ringlog_metadata::cluster::fitness::Fitness;
-use ringlog_node::metrics::Snapshot;
-use ringlog_node::metrics::snapshot::{LogDirFigures, shortages};
-use ringlog_node::offline::Cause;
-use ringlog_node::outcomes::{Failing, LATE, Symptom};
-use ringlog_node::refusals::{Fault, Lack};
-use ringlog_node::status::{ControllerOutage, Findings, ProcessStatus};
-use ringlog_node::waits::{Wait, Waiting};
+use ringlog_metrics::Snapshot;
+use ringlog_metrics::offline::Cause;
+use ringlog_metrics::outcomes::{Failing, LATE, Symptom};
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::snapshot::{LogDirFigures, shortages};
+use ringlog_metrics::status::{ControllerOutage, Findings, ProcessStatus};
+use ringlog_metrics::waits::{Wait, Waiting};
 use ringlog_partition::tier::replica::Problem;
 use serde_json::{Value, json};
 
@@ -597,7 +597,7 @@ fn out_of_service(survey: &Survey) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use ringlog_node::status::{ControllerStatus, OpeningProgress};
+    use ringlog_metrics::status::{ControllerStatus, OpeningProgress};
 
     use super::*;
 
@@ -701,7 +701,7 @@ mod tests {
         let failing = vec![Failing { api: "OffsetCommit", symptom }];
         let mut snapshots = vec![Snapshot { failing, ..shard(0) }, shard(1)];
         assert_eq!(diagnose(2, snapshots.clone(), Default::default()).problems.len(), 1);
-        let mut refusals = ringlog_node::refusals::Refusals::default();
+        let mut refusals = ringlog_metrics::refusals::Refusals::default();
         refusals.note(0, Lack::CoordinatorMemory, Fault::Client, &"the group huge");
         snapshots[1].shortages = refusals.figures(0);
         let Findings { problems, warnings } = diagnose(2, snapshots, Default::default());

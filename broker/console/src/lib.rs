@@ -28,10 +28,9 @@ use std::thread::JoinHandle;
 use app::Console;
 use health::Survey;
 use ringlog_config::{Config, ConsoleAccess, HTTPS_LISTENER, HttpListen};
-use ringlog_node::Message;
-use ringlog_node::clocks::Clocks;
-use ringlog_node::metrics::Detail;
-use ringlog_node::status::SharedStatus;
+use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::status::SharedStatus;
+use ringlog_metrics::{Detail, Query};
 use ringlog_shard::{Remote, net, uring};
 use server::Site;
 use shards::{Endpoints, Shards};
@@ -40,7 +39,7 @@ use tokio::sync::oneshot;
 /// A handle to the HTTP thread. Dropping it ends the thread.
 pub struct Http {
     address: SocketAddr,
-    remote: Arc<OnceLock<Remote<Message>>>,
+    remote: Arc<OnceLock<Remote<Query>>>,
     /// The thread ends when the sender is dropped.
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
@@ -88,7 +87,7 @@ pub fn start(
 /// Asks the shards how they are, without HTTP and without waiting. The function that is returned
 /// makes a survey from the answers that have arrived when it is called.
 pub fn begin_survey(
-    remote: &Remote<Message>,
+    remote: &Remote<Query>,
     status: Arc<SharedStatus>,
 ) -> impl FnOnce() -> Survey + use<> {
     let detail = Detail::All { partitions_max: 0 };
@@ -147,7 +146,7 @@ impl Http {
     }
 
     /// Tells the HTTP thread that the shards are running and can be asked for snapshots.
-    pub fn serve(&self, remote: Remote<Message>) {
+    pub fn serve(&self, remote: Remote<Query>) {
         assert!(self.remote.set(remote).is_ok(), "the shards start once");
     }
 }

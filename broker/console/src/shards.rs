@@ -12,13 +12,12 @@ use std::time::Instant;
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use ringlog_config::Config;
-use ringlog_node::Message;
-use ringlog_node::clocks::Clocks;
-use ringlog_node::metrics::recent::Recent;
-use ringlog_node::metrics::report::{PARTITIONS_MAX, ProcessInfo};
-use ringlog_node::metrics::snapshot::{CACHE_TIME, SNAPSHOT_TIMEOUT};
-use ringlog_node::metrics::{Detail, Snapshot, report};
-use ringlog_node::status::SharedStatus;
+use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::recent::Recent;
+use ringlog_metrics::report::{PARTITIONS_MAX, ProcessInfo};
+use ringlog_metrics::snapshot::{CACHE_TIME, SNAPSHOT_TIMEOUT};
+use ringlog_metrics::status::SharedStatus;
+use ringlog_metrics::{Detail, Query, Snapshot, report};
 use ringlog_shard::{Remote, ShardId, process};
 use tokio::sync::oneshot;
 
@@ -110,7 +109,7 @@ struct Cached<T> {
 
 /// Queries the shards, and caches their answers.
 pub(crate) struct Shards {
-    remote: Arc<OnceLock<Remote<Message>>>,
+    remote: Arc<OnceLock<Remote<Query>>>,
     status: Arc<SharedStatus>,
     clocks: Clocks,
     node_id: i32,
@@ -125,7 +124,7 @@ pub(crate) struct Shards {
 
 impl Shards {
     pub(crate) fn new(
-        remote: Arc<OnceLock<Remote<Message>>>,
+        remote: Arc<OnceLock<Remote<Query>>>,
         status: Arc<SharedStatus>,
         config: &Config,
         clocks: Clocks,
@@ -242,10 +241,10 @@ impl Shards {
 }
 
 /// Asks every shard for a snapshot. The answers arrive in any order.
-pub(crate) fn request_snapshots(remote: &Remote<Message>, detail: Detail) -> Receiver<Snapshot> {
+pub(crate) fn request_snapshots(remote: &Remote<Query>, detail: Detail) -> Receiver<Snapshot> {
     let (to, answers) = channel();
     for shard in 0..remote.shards() {
-        remote.post(ShardId(shard as u16), Message::Snapshot { detail, to: to.clone() });
+        remote.post(ShardId(shard as u16), Query::Snapshot { detail, to: to.clone() });
     }
     answers
 }

@@ -331,10 +331,10 @@ impl Image {
             self.indexes.configured_group_count -= groups;
         }
         if kind == RESOURCE_TOPIC {
-            for old in &old {
+            if let Some(old) = &old {
                 self.count_topic_config(name, old, -1);
             }
-            for new in &value {
+            if let Some(new) = &value {
                 self.count_topic_config(name, new, 1);
             }
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ringlog_config::Config;
 use ringlog_config::tls::{ListenerTls, Tls};
-use ringlog_node::clocks::Clocks;
-use ringlog_node::status::{CertificateStatus, SharedStatus, TlsStatus};
+use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::status::{CertificateStatus, SharedStatus, TlsStatus};
 use ringlog_shard::tls::Certificate;
 use ringlog_wire::security::SecurityProtocol;
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-use ringlog_config::Config;
+use ringlog_config::{Config, random_uuid};
+use ringlog_dirs::log_dirs::LogDir;
 use ringlog_metadata::{Image, TopicPartition};
-use ringlog_node::{LogDir, random_uuid};
 use ringlog_partition::datadir::several::{Listed, MoveNames};
 use ringlog_partition::datadir::{self, Found, Step};
 use ringlog_shard::fs::DataDir;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use ringlog_config::Config;
+use ringlog_dirs::log_dirs::AbsentDir;
 use ringlog_metadata::cluster::admission;
-use ringlog_node::AbsentDir;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::METADATA_DIR;
 

@@ -4,11 +4,10 @@
 use std::io;
 use std::path::Path;
 
-use ringlog_config::Config;
+use ringlog_config::{Config, random_uuid};
 use ringlog_metadata::cluster::admission::Applicant;
 use ringlog_metadata::cluster::survey::{Answers, SURVEY_FILE};
 use ringlog_metadata::{Image, ids, tiering};
-use ringlog_node::random_uuid;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::several::DIRECTORIES;
 use ringlog_partition::datadir::{

@@ -7,17 +7,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ringlog_config::Config;
+use ringlog_api::topology;
+use ringlog_cluster::controller::ControllerMessage;
+use ringlog_cluster::membership::handle::{Cluster, MembershipMessage};
+use ringlog_cluster::membership::{MembershipStart, MembershipThread};
+use ringlog_config::{Config, random_uuid};
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::cluster::membership::Membership;
 use ringlog_metadata::placement::Placement;
 use ringlog_metadata::{Image, features, ids};
-use ringlog_node::api::topology;
-use ringlog_node::controller::ControllerMessage;
-use ringlog_node::status::{ControllerOutage, SharedStatus};
-use ringlog_node::{
-    Cluster, MembershipMessage, MembershipStart, MembershipThread, OwnController, random_uuid,
-};
+use ringlog_metrics::status::{ControllerOutage, SharedStatus};
+use ringlog_net::own_controller::OwnController;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{Identity, Root};
 use ringlog_shard::ShardConfig;

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::Arc;
 
-use ringlog_config::{Config, Io};
+use ringlog_config::{Config, Io, random_uuid};
+use ringlog_dirs::blocking::{BlockingDisk, partition_dir};
+use ringlog_dirs::log_dirs::LogDir;
 use ringlog_metadata::{Image, TopicPartition};
-use ringlog_node::{BlockingDisk, LogDir, partition_dir, random_uuid};
 use ringlog_partition::datadir::Root;
 use ringlog_shard::fs::{DataDir, File, OpenMode};
 use ringlog_shard::threads;

@@ -7,9 +7,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ringlog_config::{Config, absolute};
+use ringlog_config::{Config, absolute, random_uuid};
+use ringlog_dirs::blocking::BlockingDisk;
+use ringlog_dirs::log_dirs::AbsentDir;
 use ringlog_metadata::ids;
-use ringlog_node::{AbsentDir, BlockingDisk, random_uuid};
 use ringlog_partition::datadir::several::{DIRECTORIES, Listed, MoveNames};
 use ringlog_partition::datadir::{self, DataDirError, Found, Kind, Root};
 use ringlog_shard::fs::{DataDir, Lock};

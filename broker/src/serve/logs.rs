@@ -7,14 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use ringlog_config::{Config, absolute};
+use ringlog_config::{Config, absolute, random_uuid};
+use ringlog_dirs::blocking::carry_out;
+use ringlog_dirs::deleted_dirs::DeletedDirs;
+use ringlog_dirs::log_dirs::{Growth, LogDir, LogDirs};
+use ringlog_dirs::space::DiskSpace;
 use ringlog_metadata::placement::Placement;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Image, TopicPartition, ids};
-use ringlog_node::{
-    DeletedDirs, DiskSpace, Growth, LogDir, LogDirs, OpenedLog, carry_out, open_at_start,
-    random_uuid,
-};
+use ringlog_node::{OpenedLog, open_at_start};
 use ringlog_partition::datadir::homes::Homes;
 use ringlog_partition::datadir::several::{self, DIRECTORIES, Listed};
 use ringlog_partition::datadir::{

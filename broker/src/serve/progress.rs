@@ -7,9 +7,9 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use ringlog_node::BlockingDisk;
-use ringlog_node::clocks::Clocks;
-use ringlog_node::status::{OpeningProgress, SharedStatus};
+use ringlog_dirs::blocking::BlockingDisk;
+use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::status::{OpeningProgress, SharedStatus};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
 use ringlog_storage::{DirEntry, Disk, DiskError};

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ringlog_config::{Config, KeySource, web};
-use ringlog_node::status::SharedStatus;
+use ringlog_metrics::status::SharedStatus;
 
 /// How long one fetch may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

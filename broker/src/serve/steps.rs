@@ -1,6 +1,6 @@
 //! Carries out the changes to a directory that [`ringlog_partition::datadir`] has planned.
 
-use ringlog_node::carry_out;
+use ringlog_dirs::blocking::carry_out;
 use ringlog_partition::datadir::Step;
 use ringlog_shard::fs::DataDir;
 

@@ -2,13 +2,13 @@
 
 use std::ops::RangeInclusive;
 
+use ringlog_api::share_state as state;
+use ringlog_api::share_state::StateApi;
+use ringlog_api::table::ListenerKind;
+use ringlog_api::table::ListenerKind::{Broker, Controller};
 use ringlog_coordinators::share::state::StateRequest;
 use ringlog_metadata::access::Operation::*;
 use ringlog_metadata::access::{Principal, Resource};
-use ringlog_node::api::share_state as state;
-use ringlog_node::api::share_state::StateApi;
-use ringlog_node::api::table::ListenerKind;
-use ringlog_node::api::table::ListenerKind::{Broker, Controller};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::batch::BatchOptions;

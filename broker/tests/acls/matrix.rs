@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use ringlog_api::table::{ListenerKind, TABLE};
 use ringlog_metadata::access::Operation::Describe;
 use ringlog_metadata::access::acls::{ALLOW, DENY};
 use ringlog_metadata::access::{Resource, ResourceKind};
-use ringlog_node::api::table::{ListenerKind, TABLE};
 use ringlog_wire::api::api_versions::{self, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::api::create_acls::AclCreation;
 use ringlog_wire::message::Message;

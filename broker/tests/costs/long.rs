@@ -1,8 +1,8 @@
 //! Requests that name all topics or groups of a big cluster, which the broker runs in pieces.
 
+use ringlog_api::pieces::List;
+use ringlog_api::table::TABLE;
 use ringlog_client::requests;
-use ringlog_node::api::pieces::List;
-use ringlog_node::api::table::TABLE;
 use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::describe_groups::{self, DescribeGroupsRequest, DescribeGroupsResponse};
 use ringlog_wire::api::{self, Api};

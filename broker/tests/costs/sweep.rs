@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use ringlog_node::api::cost::BODY_BYTES_MAX;
-use ringlog_node::api::table::{ListenerKind, Row, TABLE};
+use ringlog_api::cost::BODY_BYTES_MAX;
+use ringlog_api::table::{ListenerKind, Row, TABLE};
 use ringlog_wire::Uuid;
 use ringlog_wire::codec::{REQUEST_ELEMENTS_MAX, STRING_BYTES_MAX};
 use ringlog_wire::edit::Field;

@@ -101,7 +101,7 @@ impl Printer<'_> {
                 self.gaps += 1;
             }
             None => {
-                for decoder in &self.decoder {
+                if let Some(decoder) = &self.decoder {
                     decoder.decode(&mut message);
                 }
                 self.failure = self.write(&message).err();

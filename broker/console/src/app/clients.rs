@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ringlog_client::{Admin, Bootstrap, Error, ErrorKind};
 use ringlog_config::tls::ListenerTls;
 use ringlog_config::{Config, ListenerId};
-use ringlog_node::clocks::Clocks;
+use ringlog_metrics::clocks::Clocks;
 use ringlog_shard::tls::ClientTls;
 
 use super::problem::Problem;

@@ -7,10 +7,9 @@ use std::collections::VecDeque;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use ringlog_node::Message;
-use ringlog_node::clocks::Clocks;
-use ringlog_node::metrics::histogram::BOUNDS;
-use ringlog_node::metrics::{Histogram, Totals};
+use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::histogram::BOUNDS;
+use ringlog_metrics::{Histogram, Query, Totals};
 use ringlog_shard::{Remote, ShardId};
 use serde_json::{Value, json};
 
@@ -41,11 +40,11 @@ pub(super) struct Sampler(Option<(Instant, Vec<Totals>)>);
 
 impl Sampler {
     /// There is no sample at the first call, or if a shard does not answer within a second.
-    pub async fn sample(&mut self, remote: &Remote<Message>, clocks: Clocks) -> Option<Sample> {
+    pub async fn sample(&mut self, remote: &Remote<Query>, clocks: Clocks) -> Option<Sample> {
         let (to, answers) = channel();
         let now = (clocks.now)();
         for shard in 0..remote.shards() {
-            remote.post(ShardId(shard as u16), Message::Totals(to.clone()));
+            remote.post(ShardId(shard as u16), Query::Totals(to.clone()));
         }
         let mut new = Vec::new();
         for _ in 0..LOOKS_MAX {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use regex::bytes::{Regex, RegexBuilder};
 use ringlog_client::{Admin, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Start};
-use ringlog_node::clocks::Clocks;
+use ringlog_metrics::clocks::Clocks;
 use ringlog_schemas::Decoder;
 use serde::{Deserialize, Serialize};
 

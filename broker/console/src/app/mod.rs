@@ -28,9 +28,10 @@ use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use ringlog_client::ErrorKind;
 use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, HttpListen};
-use ringlog_node::clocks::Clocks;
-use ringlog_node::status::SharedStatus;
-use ringlog_node::{LogLimiter, Message};
+use ringlog_metrics::Query;
+use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::limiter::LogLimiter;
+use ringlog_metrics::status::SharedStatus;
 use ringlog_shard::Remote;
 use ringlog_wire::sasl::{Mechanism, Secret};
 use serde_json::{Value, json};
@@ -103,7 +104,7 @@ impl Console {
         clocks: Clocks,
         status: &Arc<SharedStatus>,
         endpoints: &Endpoints,
-        remote: Arc<OnceLock<Remote<Message>>>,
+        remote: Arc<OnceLock<Remote<Query>>>,
     ) -> Arc<Console> {
         let listener = match config.console.access {
             ConsoleAccess::Open(listener) | ConsoleAccess::Login(listener) => Some(listener),
@@ -133,7 +134,7 @@ impl Console {
         console
     }
 
-    async fn upkeep(self: Arc<Self>, remote: Arc<OnceLock<Remote<Message>>>) {
+    async fn upkeep(self: Arc<Self>, remote: Arc<OnceLock<Remote<Query>>>) {
         let mut sampler = Sampler::default();
         loop {
             let Some(remote) = remote.get() else {
@@ -194,7 +195,7 @@ impl Console {
             }
             ("login", true) => self.log_in(request, peer).await,
             ("logout", true) => {
-                for user in &user {
+                if let Some(user) = &user {
                     self.end_session(user);
                 }
                 Ok(self.with_cookie(self.describe_session(access, None, None), "; Max-Age=0"))
@@ -277,7 +278,7 @@ impl Console {
 
     fn end_session(&self, user: &User) {
         self.change_sessions(|sessions, _| sessions.end(user));
-        for clients in &self.clients {
+        if let Some(clients) = &self.clients {
             clients.close(user);
         }
     }
@@ -372,7 +373,7 @@ async fn read_body(request: Request<Incoming>, bytes_max: usize) -> Result<Bytes
     let body = Limited::new(request.into_body(), bytes_max).collect();
     match tokio::time::timeout(BODY_TIMEOUT, body).await {
         Ok(Ok(body)) => {
-            for OnBody(call) in &on_body {
+            if let Some(OnBody(call)) = &on_body {
                 call();
             }
             Ok(body.to_bytes())

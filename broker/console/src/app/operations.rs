@@ -15,8 +15,8 @@ use ringlog_client::{
     Trim,
 };
 use ringlog_config::Config;
-use ringlog_node::clocks::Clocks;
-use ringlog_node::status::{Election, SharedStatus};
+use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::status::{Election, SharedStatus};
 use ringlog_schemas::Decoder;
 use ringlog_tools::acl::Acl;
 use serde::{Deserialize, Serialize};
@@ -280,7 +280,7 @@ fn message(admin: &mut Admin, call: &Call<'_>) -> Answer {
     let topic: String = call.parameter("topic")?;
     let mut message =
         messages::one(admin, &topic, call.parameter("partition")?, call.parameter("offset")?)?;
-    for decoder in &call.node.decoder {
+    if let Some(decoder) = &call.node.decoder {
         decoder.decode(&mut message);
     }
     json(message)

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringlog_client::{Bootstrap, Client};
 use ringlog_config::cluster::ClusterConfig;
 use ringlog_metadata::{Image, TopicPartition};
-use ringlog_node::clocks::Clocks;
+use ringlog_metrics::clocks::Clocks;
 use ringlog_wire::api::list_offsets::{
     self, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };

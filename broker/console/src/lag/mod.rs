@@ -22,11 +22,10 @@ use ringlog_config::Config;
 use ringlog_coordinators::group::GroupSummary;
 use ringlog_metadata::placement::Placement;
 use ringlog_metadata::{Image, TopicPartition};
-use ringlog_node::Message;
-use ringlog_node::clocks::Clocks;
-use ringlog_node::metrics::groups;
-use ringlog_node::metrics::groups::{EndOffsets, GroupQuery};
-use ringlog_node::metrics::text::Text;
+use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::groups::{EndOffsets, GroupQuery};
+use ringlog_metrics::text::Text;
+use ringlog_metrics::{Query, groups};
 use ringlog_shard::{Remote, ShardId};
 
 use self::leaders::Leaders;
@@ -46,7 +45,7 @@ const PARTITIONS_PER_QUESTION: usize = 1000;
 /// The scraping side's handle to the collecting thread. Dropping it ends the thread.
 pub struct GroupMetrics {
     clocks: Clocks,
-    requests: Sender<Remote<Message>>,
+    requests: Sender<Remote<Query>>,
     /// One for each request; `None` if the collection was abandoned.
     results: Receiver<Option<String>>,
     /// When the last collection began.
@@ -87,7 +86,7 @@ impl GroupMetrics {
     }
 
     /// The part of `/metrics` about groups. This blocks for at most [`WAIT_MAX`].
-    pub fn page(&mut self, remote: &Remote<Message>) -> String {
+    pub fn page(&mut self, remote: &Remote<Query>) -> String {
         self.receive(Duration::ZERO);
         let now = (self.clocks.now)();
         if !self.is_collecting && self.begun.is_none_or(|begun| begun + INTERVAL_MIN <= now) {
@@ -125,7 +124,7 @@ struct Collector {
 
 impl Collector {
     /// Renders the metrics. Returns `None` if a shard does not answer.
-    fn collect(&mut self, remote: &Remote<Message>) -> Option<String> {
+    fn collect(&mut self, remote: &Remote<Query>) -> Option<String> {
         // A group can appear twice if its coordinator is reloaded between two pages.
         let mut by_id = BTreeMap::new();
         let mut metadata = None;
@@ -155,7 +154,7 @@ impl Collector {
     /// Asks the leaders of `wanted` for their high watermarks.
     fn find_ends(
         &mut self,
-        remote: &Remote<Message>,
+        remote: &Remote<Query>,
         image: &Image,
         placement: &Placement,
         wanted: &BTreeSet<TopicPartition>,
@@ -200,11 +199,11 @@ fn partitions_of(groups: &[GroupSummary]) -> BTreeSet<TopicPartition> {
 
 /// Asks one shard and waits for its answer.
 fn ask<T>(
-    remote: &Remote<Message>,
+    remote: &Remote<Query>,
     shard: usize,
     query: impl FnOnce(Sender<T>) -> GroupQuery,
 ) -> Option<T> {
     let (to, answer) = channel();
-    remote.post(ShardId(shard as u16), Message::Groups(Box::new(query(to))));
+    remote.post(ShardId(shard as u16), Query::Groups(Box::new(query(to))));
     answer.recv_timeout(SHARD_TIMEOUT).ok()
 }

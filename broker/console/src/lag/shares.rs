@@ -8,8 +8,8 @@ use std::time::Duration;
 use ringlog_coordinators::group::{GroupSummary, TopicOffsets};
 use ringlog_coordinators::share::state::ShareKey;
 use ringlog_metadata::Image;
-use ringlog_node::Message;
-use ringlog_node::metrics::groups::GroupQuery;
+use ringlog_metrics::Query;
+use ringlog_metrics::groups::GroupQuery;
 use ringlog_shard::{Remote, ShardId};
 
 /// The most share partitions in one question. Each becomes a call of its own.
@@ -31,7 +31,7 @@ impl Shares {
     /// partitions whose coordinator has not answered.
     pub(super) fn fill_in(
         &mut self,
-        remote: &Remote<Message>,
+        remote: &Remote<Query>,
         image: &Image,
         groups: &mut [GroupSummary],
     ) -> usize {
@@ -64,12 +64,12 @@ fn keys_of(group: &GroupSummary) -> impl Iterator<Item = ShareKey> {
 }
 
 /// Asks for one piece at a time, through each shard in turn.
-fn ask(remote: &Remote<Message>, wanted: &[ShareKey]) -> Progress {
+fn ask(remote: &Remote<Query>, wanted: &[ShareKey]) -> Progress {
     let mut found = Progress::new();
     for (shard, piece) in (0..remote.shards()).cycle().zip(wanted.chunks(PARTITIONS_PER_QUESTION)) {
         let (to, answers) = channel();
         let query = GroupQuery::Shares(piece.to_vec(), to);
-        remote.post(ShardId(shard as u16), Message::Groups(Box::new(query)));
+        remote.post(ShardId(shard as u16), Query::Groups(Box::new(query)));
         loop {
             match answers.recv_timeout(TIMEOUT) {
                 Ok(answer) => found.extend([answer]),

@@ -111,7 +111,7 @@ impl Cluster {
             freed.extend(left.map(|id| (*id as usize, partition.bytes)));
         }
         for (id, bytes) in freed {
-            for it in &mut self.brokers[id].disks {
+            if let Some(it) = &mut self.brokers[id].disks {
                 it.free_bytes += bytes;
             }
         }

@@ -76,7 +76,7 @@ impl DiskQueue {
         };
         if let Some(kept) = kept {
             self.durable = self.durable.min(kept);
-            for it in &mut self.running {
+            if let Some(it) = &mut self.running {
                 it.last = kept.min(it.last);
             }
         }

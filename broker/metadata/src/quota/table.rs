@@ -68,7 +68,7 @@ impl Quotas {
         let address = entity.address().map(|address| (address, entity.clone()));
         if values.is_empty() {
             self.entities.remove(&entity);
-            for key in &address {
+            if let Some(key) = &address {
                 self.addresses.remove(key);
             }
         } else {

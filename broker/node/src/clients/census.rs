@@ -5,10 +5,9 @@
 use std::collections::BTreeMap;
 
 use ringlog_config::{Config, ListenerId};
+use ringlog_metrics::snapshot::{ConnectionFigures, ListenerFigures};
 use ringlog_wire::api::api_versions::ApiVersionsRequest;
 use ringlog_wire::message::Message;
-
-use crate::metrics::snapshot::{ConnectionFigures, ListenerFigures};
 
 /// The most pairs of a name and a version that a shard reports. Further ones count as unknown.
 const SOFTWARE_MAX: usize = 50;

@@ -4,26 +4,26 @@
 //! Invariants: a frame that is complete in the receive buffer is handled there, without a copy. A
 //! stalled connection stops receiving, so it keeps at most the bytes that had already arrived.
 //! Stalled connections resume in order. A connection that has used up its share of a turn
-//! ([`super::fair`]) waits until the others have had their shares.
+//! ([`ringlog_net::fair`]) waits until the others have had their shares.
 
+use ringlog_api::fetch::Grant;
+use ringlog_api::table::{ListenerKind, Row};
+use ringlog_api::{Reply, Request, table};
+use ringlog_metrics::Refused;
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_net::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::frame::{SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 
-use crate::api::fetch::Grant;
-use crate::api::table::{self, ListenerKind, Row};
-use crate::api::{Reply, Request};
 use crate::clients::output::OUTPUT_SMALL;
-use crate::clients::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall};
 use crate::clients::{Clients, input, output, pacing, waiting};
 use crate::context::Context;
-use crate::data::produce::Landed;
-use crate::metrics::Refused;
-use crate::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
+use crate::context::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
 use crate::parts::Parts;
-use crate::refusals::{Fault, Lack};
 use crate::replication::links::windows_bytes_max;
+use crate::requests::produce::Landed;
 
 /// What became of a frame.
 pub(super) enum Frame {

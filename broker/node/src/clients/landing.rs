@@ -12,6 +12,7 @@
 //! one.
 
 use ringlog_metadata::access::{Operation, Resource};
+use ringlog_net::session::LandedPart;
 use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
@@ -21,10 +22,9 @@ use ringlog_wire::frame::{self, frame_size};
 use ringlog_wire::header::{self, RequestHeader};
 
 use crate::clients::Clients;
-use crate::clients::session::LandedPart;
 use crate::context::{Context, MEMORY_RESERVE};
-use crate::data::produce::Landed;
 use crate::parts::Parts;
+use crate::requests::produce::Landed;
 
 /// A request with fewer missing bytes is received normally.
 const MISSING_BYTES_MIN: usize = 64 << 10;

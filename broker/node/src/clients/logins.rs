@@ -9,9 +9,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_config::ListenerId;
+use ringlog_config::{ListenerId, random_uuid};
 use ringlog_metadata::access::login::{Event, Login, LoginContext, Step};
 use ringlog_metadata::access::tokens::TokenKeys;
+use ringlog_metrics::login_events::record_login;
 use ringlog_shard::ConnId;
 use ringlog_wire::api::{sasl_authenticate, sasl_handshake};
 use ringlog_wire::frame::FrameError;
@@ -20,8 +21,7 @@ use rustc_hash::FxHashMap;
 
 use super::frames::Frame;
 use crate::clients::Clients;
-use crate::context::{Context, random_uuid};
-use crate::login_events::record_login;
+use crate::context::Context;
 use crate::parts::Parts;
 
 /// The last reply of a connection whose login has failed.
@@ -138,7 +138,7 @@ impl Clients {
             prefix.map_or((sasl_authenticate::API.key, 0), |it| (it.key, it.version));
         cx.counters.request(key, version);
         let sequence = session.begin(session.started(key, cx.core.now(), cx.core.steady_ms()));
-        for event in &event {
+        if let Some(event) = &event {
             record(cx, login, *peer, event);
         }
         if let Some(Event::LoggedIn(principal)) = event {

@@ -4,7 +4,6 @@
 //! responses. [`throttles`] enforces quotas.
 
 mod census;
-pub mod fair;
 mod frames;
 pub mod input;
 mod landing;
@@ -12,7 +11,6 @@ mod logins;
 mod observer;
 mod output;
 mod pacing;
-pub mod session;
 mod throttles;
 mod waiting;
 
@@ -20,26 +18,26 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use ringlog_config::{Config, ListenerId};
+use ringlog_metrics::Refused;
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::snapshot::ConnectionFigures;
+use ringlog_metrics::waits::Waiting;
+use ringlog_net::fair::Rotation;
+use ringlog_net::input::Input;
+use ringlog_net::session::{Session, Stall};
 use ringlog_shard::buf::{Landing, Slice};
 use ringlog_shard::{CloseReason, ConnId};
 use rustc_hash::FxHashMap;
 
 use self::census::Census;
-use self::fair::Rotation;
-use self::input::Input;
 use self::logins::Logins;
 use self::observer::Observer;
 use self::output::Output;
 use self::pacing::Pacing;
 use self::throttles::Throttles;
 use self::waiting::Lines;
-use crate::clients::session::{Session, Stall};
 use crate::context::Context;
-use crate::metrics::Refused;
-use crate::metrics::snapshot::ConnectionFigures;
 use crate::parts::Parts;
-use crate::refusals::{Fault, Lack};
-use crate::waits::Waiting;
 
 /// The connections of one shard.
 #[derive(Default)]

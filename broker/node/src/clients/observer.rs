@@ -1,17 +1,17 @@
 //! Observes what a shard's clients get: the latency of each response, and once a second the errors
-//! and late requests that [`crate::outcomes`] judges.
+//! and late requests that [`ringlog_metrics::outcomes`] judges.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Instant;
 
 use ringlog_metadata::internal_topics::Kind;
+use ringlog_metrics::outcomes::{Failing, LATE, Symptom, Watched};
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_net::session::Started;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{fetch, produce};
 
-use crate::clients::session::Started;
 use crate::context::Context;
-use crate::outcomes::{Failing, LATE, Symptom, Watched};
-use crate::refusals::{Fault, Lack};
 
 /// The observations of one shard that are not reported yet.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Bounds the memory of the responses that a shard's clients have not read yet.
 //!
-//! Records do not count here, because [`crate::readers`] bounds them. A response's size is known
+//! Records do not count here, because [`crate::memory::readers`] bounds them. A response's size is known
 //! only once it exists, and making requests wait for room would let one client stop all others. So
 //! the shard closes connections of the client that holds most.
 //!
@@ -9,16 +9,17 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
+use ringlog_metrics::refusals::Lack;
+use ringlog_net::session::Session;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 
-use crate::account::Use;
 use crate::clients::Clients;
-use crate::clients::session::Session;
 use crate::context::{Context, MEMORY_RESERVE};
-use crate::refusals::Lack;
+use crate::memory::account::Use;
 
 /// A connection that holds at most this many bytes is never closed for the budget.
 pub const OUTPUT_SMALL: usize = 64 << 10;

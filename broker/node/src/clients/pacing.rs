@@ -1,6 +1,6 @@
 //! Spreads costly requests over the turns of a shard, whichever connections they come from.
 //!
-//! [`crate::api::cost`] bounds one request, and this module bounds many of them together. Produce,
+//! [`ringlog_api::cost`] bounds one request, and this module bounds many of them together. Produce,
 //! peer links and fetches of an ordinary size are not paced.
 //!
 //! Invariants: no paced request begins in a turn that has spent [`TURN_COST`]. Waiting connections
@@ -11,11 +11,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
+use ringlog_api::Request;
+use ringlog_api::cost::SMALL_BYTES;
+use ringlog_api::table::Row;
 use ringlog_shard::ConnId;
-
-use crate::api::Request;
-use crate::api::cost::SMALL_BYTES;
-use crate::api::table::Row;
 
 /// The cost that a turn may spend. It stands for 16,000 elements, or a few milliseconds.
 const TURN_COST: usize = 4 << 20;

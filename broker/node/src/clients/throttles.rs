@@ -10,21 +10,21 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_api::fetch::Grant;
+use ringlog_api::table::{Forwarding, ListenerKind};
+use ringlog_api::{Reply, Request, World, table};
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::{Operation, Principal, Resource};
 use ringlog_metadata::broker_config::CREATION_RATE;
 use ringlog_metadata::quota::{Entity, Limit, Meter, Quota, Quotas, Throttle};
+use ringlog_metrics::Refused;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::{Reader, link, throttle};
 use rustc_hash::FxHashMap;
 
-use crate::api::fetch::Grant;
-use crate::api::table::{self, Forwarding, ListenerKind};
-use crate::api::{Reply, Request, World};
 use crate::context::Context;
-use crate::metrics::Refused;
 
 /// The longest time for which a new connection waits for [`CREATION_RATE`], in milliseconds. Java
 /// clients give up after 10 s, so a longer queue would hold only abandoned connections.

@@ -6,18 +6,18 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use ringlog_api::table::Row;
+use ringlog_metrics::waits::{Line, Wait, Waiting};
+use ringlog_net::session::{Need, Session};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
 use ringlog_wire::api::{add_partitions_to_txn, join_group, metadata, write_txn_markers};
 
-use crate::account::Use;
-use crate::api::table::Row;
-use crate::clients::session::{Need, Session};
 use crate::context::Context;
-use crate::data::produce::congested_topic;
-use crate::long_requests;
+use crate::memory::account::Use;
 use crate::parts::Parts;
-use crate::waits::{Line, Wait, Waiting};
+use crate::requests::long_requests;
+use crate::requests::produce::congested_topic;
 
 /// A connection may always have one request of this many bytes in flight, such as a heartbeat.
 const CALL_BYTES_SMALL: usize = 1 << 10;

@@ -12,19 +12,19 @@
 
 use std::collections::VecDeque;
 
+use ringlog_api::ReplyTo;
+use ringlog_api::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
 use ringlog_coordinators::{ANSWER_BYTES_MAX, Answer, CoordinatorRequest};
 use ringlog_metadata::TopicPartition;
+use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::slab::{Key, Slab};
 use ringlog_wire::error::ErrorCode;
 
 use super::share_calls::ShareStateCalls;
 use super::share_offsets::ShareOffsetCalls;
-use crate::account::{Charge, Use};
-use crate::api::ReplyTo;
-use crate::api::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
 use crate::context::Context;
+use crate::memory::account::{Charge, Use};
 use crate::message::CoordinatorCaller;
-use crate::refusals::{Fault, Lack};
 
 /// Bytes of memory that the responses for one request may take. The response that crosses this
 /// limit is still kept.

@@ -1,12 +1,13 @@
 //! Tells a streams group what has become of its request for internal topics.
 
+use ringlog_api::forward;
+use ringlog_api::forward::Failure;
 use ringlog_coordinators::group::streams;
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::{Event, group};
 use ringlog_partition::slab::Key;
 
 use super::Coordinators;
-use crate::api::forward::{self, Failure};
 use crate::context::Context;
 
 /// The topics that a group has asked the controller for.

@@ -15,10 +15,10 @@ use ringlog_storage::ReadPlan;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Coordinator, Coordinators, Reader};
-use crate::account::Use;
 use crate::context::Context;
-use crate::disk::read::{ColdRead, ReadFor, within_a_read};
-use crate::event::Event;
+use crate::files::read::{ColdRead, ReadFor, within_a_read};
+use crate::memory::account::Use;
+use crate::message::event::Event;
 
 /// The bytes that the loads of a shard replay in one turn. Their reads share this size too, because
 /// all of them can end in the same turn.

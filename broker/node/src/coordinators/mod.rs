@@ -26,6 +26,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_api::partitions::Answers;
+use ringlog_config::random_uuid;
 use ringlog_coordinators::memory::Memory;
 use ringlog_coordinators::{
     Answer, Clock, Command, CoordinatorRequest, Decision, Event, ImageView, Machine, Markers,
@@ -33,6 +35,7 @@ use ringlog_coordinators::{
 };
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{Delta, TopicPartition};
+use ringlog_metrics::groups::ProgressCall;
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::slab::{Key, Slab};
 use ringlog_partition::topics::Place;
@@ -42,13 +45,10 @@ use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 use ringlog_wire::error::ErrorCode;
 
 use self::producer_ids::ProducerIdPool;
-use crate::account::{Charge, Use};
-use crate::api::partitions::Answers;
-use crate::context::{Context, random_uuid};
-use crate::event;
-use crate::memory::PoolMemory;
-use crate::message::{CoordinatorCaller, Message};
-use crate::metrics::groups::ProgressCall;
+use crate::context::Context;
+use crate::memory::account::{Charge, Use};
+use crate::memory::pool::PoolMemory;
+use crate::message::{CoordinatorCaller, Message, event};
 
 /// Bytes of the pool that are freed before a coordinator handles a request: enough for a full
 /// batch (`max.message.bytes`) plus a margin.

@@ -6,15 +6,14 @@
 
 use ringlog_coordinators::{Answer, Event, Ticket, group, txn};
 use ringlog_metadata::internal_topics::Kind;
+use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::replica::Guard;
 use ringlog_partition::slab::Key;
 use ringlog_wire::error::ErrorCode;
 
 use super::Coordinators;
 use crate::context::Context;
-use crate::event;
-use crate::message::CoordinatorCaller;
-use crate::refusals::{Fault, Lack};
+use crate::message::{CoordinatorCaller, event};
 
 /// The first version of TxnOffsetCommit that adds the group's partition to the transaction
 /// implicitly.

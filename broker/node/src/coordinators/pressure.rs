@@ -2,11 +2,11 @@
 
 use ringlog_coordinators::memory::{Reason, Refusal};
 use ringlog_metadata::internal_topics::Kind;
+use ringlog_metrics::refusals::{Fault, Lack};
 
 use super::Coordinators;
-use crate::account::Use;
 use crate::context::Context;
-use crate::refusals::{Fault, Lack};
+use crate::memory::account::Use;
 
 /// The percentage of the limit from which `/health` and the log warn.
 const WARNING_PERCENT: usize = 80;

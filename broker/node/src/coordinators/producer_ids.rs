@@ -3,11 +3,11 @@
 
 use std::ops::Range;
 
+use ringlog_api::ReplyTo;
+use ringlog_api::outcome::Respond;
+use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_wire::ErrorCode;
 
-use crate::api::ReplyTo;
-use crate::api::outcome::Respond;
-use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
 
 type Waiting = (ReplyTo, Respond<Result<i64, ErrorCode>>);

@@ -9,7 +9,7 @@ use ringlog_partition::slab::Key;
 
 use super::Coordinators;
 use crate::context::Context;
-use crate::event::Event;
+use crate::message::event::Event;
 
 /// A new log start offset that waits for a flush.
 #[derive(Clone, Copy)]

@@ -11,20 +11,20 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use ringlog_api::find_coordinator::topic_of;
+use ringlog_api::forward;
+use ringlog_api::outcome::Failure;
+use ringlog_cluster::membership::handle::{Forward, MembershipMessage};
 use ringlog_coordinators::CoordinatorRequest;
 use ringlog_coordinators::share::state::{ShareKey, StateError, StateRequest, StateResult};
 use ringlog_metadata::internal_topics::Kind;
+use ringlog_net::link::backoff;
 use ringlog_partition::slab::{Key, Slab};
 use ringlog_wire::ErrorCode;
 
-use crate::api::find_coordinator::topic_of;
-use crate::api::forward;
-use crate::api::outcome::Failure;
-use crate::cluster::handle::{Forward, MembershipMessage};
 use crate::context::Context;
-use crate::event::{Event, RemoteStateCall, StateCaller};
 use crate::message::CoordinatorCaller;
-use crate::peers::link::backoff;
+use crate::message::event::{Event, RemoteStateCall, StateCaller};
 
 /// For how long a call is retried. It covers the failover of a broker and the load of its logs.
 const RETRY_SPAN: Duration = Duration::from_secs(10);

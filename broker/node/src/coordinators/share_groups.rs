@@ -9,8 +9,8 @@ use ringlog_partition::slab::Key;
 
 use super::{Coordinators, GroupCall};
 use crate::context::Context;
-use crate::event;
-use crate::event::StateCaller;
+use crate::message::event;
+use crate::message::event::StateCaller;
 
 impl Coordinators {
     pub(super) fn call_state(&mut self, cx: &mut Context<'_>, slot: Key, call: StateCall) {

@@ -10,25 +10,25 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use ringlog_api::describe_share_group_offsets::{
+    ShareOffset, ShareOffsets, ShareOffsetsCall, Wanted,
+};
+use ringlog_api::outcome::Respond;
+use ringlog_api::{PARTITIONS_MAX, ReplyTo};
 use ringlog_coordinators::group::share::PartitionId;
 use ringlog_coordinators::group::{Response, share};
 use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest, StateResult};
 use ringlog_coordinators::{Answer, CoordinatorRequest, group};
 use ringlog_metadata::TopicPartition;
+use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::slab::{Key, Slab};
 use ringlog_wire::ErrorCode;
 
 use super::calls::QUEUED_MAX;
-use crate::account::{Charge, Use};
-use crate::api::describe_share_group_offsets::{
-    ShareOffset, ShareOffsets, ShareOffsetsCall, Wanted,
-};
-use crate::api::outcome::Respond;
-use crate::api::{PARTITIONS_MAX, ReplyTo};
 use crate::context::Context;
-use crate::event::{EndLookup, Event, StateCaller};
+use crate::memory::account::{Charge, Use};
+use crate::message::event::{EndLookup, Event, StateCaller};
 use crate::message::{CoordinatorCaller, Ends};
-use crate::refusals::{Fault, Lack};
 
 /// The most requests of a shard that run at a time. The others wait in order.
 const RUNNING_MAX: usize = 2;

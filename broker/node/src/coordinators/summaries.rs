@@ -4,13 +4,13 @@ use std::ops::Bound;
 use std::sync::mpsc::Sender;
 
 use ringlog_coordinators::share::state::{ShareKey, StateRequest, StateResult};
+use ringlog_metrics::groups::{GroupCursor, GroupPage, ShareProgress};
 use ringlog_partition::slab::Key;
 use ringlog_shard::panics::contain;
 
 use super::{Coordinators, panics};
 use crate::context::Context;
-use crate::event::{Event, StateCaller};
-use crate::metrics::groups::{GroupCursor, GroupPage, ShareProgress};
+use crate::message::event::{Event, StateCaller};
 
 /// A page ends with the group that brings it to this many groups, members and offsets. That bounds
 /// how long one page keeps the shard from its clients.

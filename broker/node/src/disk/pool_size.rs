@@ -1,4 +1,4 @@
-//! Gives the pool the memory that the shard's [account](crate::account) leaves.
+//! Gives the pool the memory that the shard's [account](crate::memory::account) leaves.
 //!
 //! The pool shrinks at once, by evicting cached records and returning their pages to the system. It
 //! grows only after [`GROWTH_PAUSE`], because faulting pages in again is expensive.
@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use ringlog_shard::buf::trim_heap;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
-use crate::account::{Account, Charge, Use};
 use crate::context::Context;
+use crate::memory::account::{Account, Charge, Use};
 use crate::message::Completion;
 
 /// How long memory must have been unused before the pool takes it back.

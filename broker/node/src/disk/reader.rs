@@ -9,6 +9,8 @@ mod search;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
+use ringlog_dirs::scheduler::Class;
+use ringlog_metrics::DiskKindOf;
 use ringlog_partition::replica::read_error;
 use ringlog_partition::slab::Key;
 use ringlog_shard::Queue;
@@ -18,20 +20,17 @@ use ringlog_storage::{DiskPlan, FileId, IndexPlan, ReadError, ReadPlan};
 use ringlog_wire::error::ErrorCode;
 
 use self::cached::{SharedRead, sequential_plan};
-use crate::account::Use;
-use crate::context::Context;
-use crate::disk::caches;
+use crate::context::disk::{DiskWork, Queued};
+use crate::context::{Context, caches};
 use crate::disk::corruption::Corruptions;
-use crate::disk::read::{
+use crate::files::read::{
     BlockingRead, ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read,
 };
-use crate::disk::read_cache::SegmentOffset;
-use crate::disk::scheduler::Class;
-use crate::disk::segment_file::open_segment;
-use crate::disk::state::{DiskWork, Queued};
-use crate::event::Event;
+use crate::files::read_cache::SegmentOffset;
+use crate::files::segment_file::open_segment;
+use crate::memory::account::Use;
 use crate::message::Completion;
-use crate::metrics::DiskKindOf;
+use crate::message::event::Event;
 
 /// The read path of one shard.
 #[derive(Debug, Default)]

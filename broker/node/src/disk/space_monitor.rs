@@ -1,18 +1,18 @@
-//! Keeps the [free space](super::space) up to date: once a second, and sooner the faster the volume
+//! Keeps the [free space](ringlog_dirs::space) up to date: once a second, and sooner the faster the volume
 //! fills. Shard 0 tells the operator when producers are refused and when they resume.
 
 use std::sync::Arc;
 
+use ringlog_dirs::log_dirs::LogDir;
+use ringlog_dirs::space::Preallocation;
+use ringlog_metrics::offline::Cause;
 use ringlog_partition::slab::Key;
 use ringlog_shard::Queue;
 use ringlog_storage::{DiskKind, DiskOp};
 
 use crate::context::Context;
-use crate::disk::log_dirs::LogDir;
-use crate::disk::space::Preallocation;
-use crate::memory::LogWrite;
+use crate::memory::pool::LogWrite;
 use crate::message::Completion;
-use crate::offline::Cause;
 
 /// A segment is preallocated only if this many bytes remain for producers. On a fuller volume, one
 /// partition could hold unused space while other partitions are refused.

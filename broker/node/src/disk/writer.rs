@@ -12,24 +12,23 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use ringlog_config::Io;
+use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
+use ringlog_dirs::log_dirs::Growth;
+use ringlog_dirs::scheduler::{BEHIND_BYTES_MIN, Class, Ticket};
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::{DiskBegun, DiskKindOf};
 use ringlog_partition::slab::Key;
 use ringlog_shard::Queue;
 use ringlog_shard::fs::{DataDir, OpenMode};
 use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
 
-use super::state::LogOp;
 use crate::context::Context;
-use crate::disk::blocking::{disk_error, ignore_no_space, mark_deleted};
-use crate::disk::handles::FileJob;
-use crate::disk::log_dirs::Growth;
-use crate::disk::scheduler::{BEHIND_BYTES_MIN, Class, Ticket};
-use crate::disk::segment_file::{Lease, SegmentFile, open_segment};
+use crate::context::disk::{DiskWork, LogOp, Queued};
 use crate::disk::space_monitor::may_preallocate;
-use crate::disk::state::{DiskWork, Queued};
-use crate::memory::LogWrite;
+use crate::files::handles::FileJob;
+use crate::files::segment_file::{Lease, SegmentFile, open_segment};
+use crate::memory::pool::LogWrite;
 use crate::message::Completion;
-use crate::metrics::{DiskBegun, DiskKindOf};
-use crate::refusals::{Fault, Lack};
 
 /// The most attempts per turn to take a write handle from a log. It bounds the turn's length when
 /// no log is idle.
@@ -304,7 +303,7 @@ impl DiskWriter {
 
     /// Once a tick: repeats what found no descriptor.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        cx.disk.handles.reserve(cx.shared, cx.logs.len());
+        cx.reserve_descriptors(cx.logs.len());
         cx.disk.handles.expire_readers(cx.core.now(), !self.retries.is_empty());
         for (dir, token, job) in self.retries.drain(..) {
             spawn_job(cx, dir, token, job);

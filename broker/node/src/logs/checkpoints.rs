@@ -13,6 +13,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
 
+use ringlog_cluster::membership::handle::MembershipMessage;
+use ringlog_dirs::blocking::carry_out;
+use ringlog_dirs::log_dirs::LogDir;
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{PartitionEnd, Step};
@@ -21,11 +24,8 @@ use ringlog_partition::slab::Key;
 use ringlog_shard::Queue;
 use ringlog_wire::ErrorCode;
 
-use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
-use crate::disk::blocking::carry_out;
-use crate::disk::log_dirs::LogDir;
-use crate::logs::table::Hosted;
+use crate::context::logs::Hosted;
 use crate::message::{AfterCheckpoint, Answered, Completion, Message};
 
 /// A broker in a cluster stops if failing checkpoint writes keep it from applying metadata for this

@@ -14,6 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use ringlog_config::random_uuid;
+use ringlog_dirs::blocking::BlockingDisk;
+use ringlog_dirs::space::DiskSpace;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::rules::CleanerSettings;
 use ringlog_partition::slab::Key;
@@ -21,11 +24,9 @@ use ringlog_shard::Queue;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, STEP_READ_BYTES_MAX, Swap, Traffic};
 use ringlog_storage::{DiskError, DiskErrorKind};
 
-use crate::account::{Charge, Use};
-use crate::context::{Context, random_uuid};
-use crate::disk::blocking::BlockingDisk;
-use crate::disk::space::DiskSpace;
-use crate::event::Event;
+use crate::context::Context;
+use crate::memory::account::{Charge, Use};
+use crate::message::event::Event;
 use crate::message::{CleanerJob, Completion, Message};
 
 /// How often a pending swap checks whether its log has been flushed. This is about the duration of

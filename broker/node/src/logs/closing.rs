@@ -7,14 +7,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringlog_dirs::blocking::{BlockingDisk, disk_error, partition_dir};
+use ringlog_dirs::log_dirs::LogDir;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_shard::fs::{DataDir, REPLACEMENT_SUFFIX, Volume};
 use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind};
 
-use crate::disk::blocking::{BlockingDisk, disk_error, partition_dir};
-use crate::disk::log_dirs::LogDir;
-use crate::logs::table::Hosted;
-use crate::shared::ClosedLog;
+use crate::context::logs::Hosted;
+use crate::context::shared::ClosedLog;
 
 /// A disk that defers flushes. Its changes are durable only once [`ClosingDisk::finish`] succeeds.
 struct ClosingDisk {

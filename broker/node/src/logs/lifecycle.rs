@@ -10,8 +10,14 @@ mod tiered;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringlog_cluster::membership::handle::MembershipMessage;
+use ringlog_config::random_uuid;
+use ringlog_dirs::blocking::{disk_error, partition_dir};
+use ringlog_dirs::log_dirs::LogDir;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::image::NO_LEADER;
+use ringlog_metrics::offline::Cause;
+use ringlog_net::own_controller::BrokerMessage;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::replica::lifecycle::{Attempt, ClosedLogs, REOPEN_AFTER_MS, retry_time};
@@ -27,18 +33,13 @@ use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
 use self::moves::Moves;
-use crate::cluster::handle::MembershipMessage;
-use crate::context::{Context, random_uuid};
-use crate::disk::blocking::{disk_error, partition_dir};
-use crate::disk::log_dirs::LogDir;
-use crate::event::Event;
+use crate::context::Context;
+use crate::context::logs::Hosted;
+use crate::context::shared::ClosedLog;
 use crate::logs::outages::Outages;
-use crate::logs::table::Hosted;
-use crate::memory::{LogMemory, PoolMemory};
+use crate::memory::pool::{LogMemory, PoolMemory};
+use crate::message::event::Event;
 use crate::message::{AfterCheckpoint, Completion, Message, Opened};
-use crate::offline::Cause;
-use crate::own_controller::BrokerMessage;
-use crate::shared::ClosedLog;
 
 /// A log that was opened before its shard started.
 pub struct OpenedLog {
@@ -158,7 +159,7 @@ impl Lifecycle {
         hosted.is_damaged = cx.disk.dirs[dir].fences.stranded.remove(&of).is_some() || is_damaged;
         hosted.is_damaged |= self.suspects.remove(&of);
         let slot = cx.logs.insert(hosted);
-        cx.disk.handles.reserve(cx.shared, cx.logs.len());
+        cx.reserve_descriptors(cx.logs.len());
         lead_or_follow(cx, slot);
         if report.may_lack_segment {
             cx.emit(Event::Verify(slot));

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+use ringlog_dirs::blocking::partition_dir;
 use ringlog_metadata::TopicPartition;
+use ringlog_metrics::offline::Cause;
 use ringlog_partition::topics::Place;
 
 use crate::context::Context;
-use crate::disk::blocking::partition_dir;
-use crate::offline::Cause;
 
 /// An outage is over when the partition has not failed for this long. The period covers several
 /// attempts to reopen and write the log.

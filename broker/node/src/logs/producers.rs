@@ -7,14 +7,14 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::slab::Key;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
-use crate::account::Use;
 use crate::context::{Context, TICK};
 use crate::logs::checkpoint_choice::CheckpointChoice;
 use crate::logs::checkpoints::Checkpoints;
-use crate::refusals::{Fault, Lack};
+use crate::memory::account::Use;
 
 /// The most producers that are checked for expiry in one turn, which keeps turns short.
 const LOOKS_PER_TURN: usize = 1024;

@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 use ringlog_wire::ErrorCode;
 
-use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
-use crate::event::Event;
+use crate::message::event::Event;
 
 /// Watches whether a shard's logs get their records onto the disk.
 #[derive(Default)]

@@ -13,8 +13,8 @@ use ringlog_shard::Queue;
 use ringlog_storage::Expired;
 
 use crate::context::Context;
-use crate::event::Event;
 use crate::message::Completion;
+use crate::message::event::Event;
 
 /// The most logs that are checked in one turn. This takes a few microseconds if nothing has
 /// expired.

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_metadata::cluster::balance;
 use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 use ringlog_wire::api::broker_heartbeat::PartitionUsage;
 
-use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
 
 /// Over how many milliseconds the traffic is measured.

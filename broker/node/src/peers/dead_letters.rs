@@ -11,8 +11,7 @@ use ringlog_wire::api::produce::{
 
 use super::transactions::Call;
 use crate::context::Context;
-use crate::data::produce::OWN_TIMEOUT;
-use crate::event::{DeadLetters, Event};
+use crate::message::event::{DEAD_LETTERS_TIMEOUT, DeadLetters, ShareEvent};
 
 impl Call for DeadLetters {
     const API: &'static Api = &produce::API;
@@ -37,7 +36,7 @@ impl Call for DeadLetters {
         ProduceRequest {
             transactional_id: None,
             acks: -1,
-            timeout_ms: OWN_TIMEOUT.as_millis() as i32,
+            timeout_ms: DEAD_LETTERS_TIMEOUT.as_millis() as i32,
             topic_data: topics.into_values().collect(),
         }
     }
@@ -49,6 +48,6 @@ impl Call for DeadLetters {
         let own =
             topics.flat_map(|it| &it.partition_responses).find(|it| it.index == self.to.index);
         let error = own.map_or(ErrorCode::NetworkException, |it| it.error_code);
-        cx.emit(Event::DeadLettersWritten(self.sender, error));
+        cx.emit(ShareEvent::DeadLettersWritten(self.sender, error));
     }
 }

@@ -10,8 +10,8 @@ use ringlog_wire::api::list_offsets::{
 
 use super::transactions::Call;
 use crate::context::Context;
-use crate::event::EndLookup;
 use crate::message::Message;
+use crate::message::event::EndLookup;
 
 /// The replica id of a consumer, which sees the log up to its high watermark.
 const CONSUMER: i32 = -1;

@@ -14,8 +14,8 @@ use ringlog_wire::api::list_transactions::{
 
 use super::transactions::Call;
 use crate::context::Context;
-use crate::event::{Event, Inquiry, ListedInquiry};
 use crate::message::Message;
+use crate::message::event::{Event, Inquiry, ListedInquiry};
 
 impl Call for Inquiry {
     const API: &'static Api = &list_transactions::API;

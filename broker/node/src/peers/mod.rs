@@ -9,8 +9,6 @@
 mod dead_letters;
 mod ends;
 mod inquiries;
-pub mod link;
-pub mod resolver;
 mod share_state;
 mod transactions;
 
@@ -18,15 +16,15 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
+use ringlog_net::link::{Destination, Link};
 use ringlog_partition::slab::Key;
 use ringlog_shard::buf::Landing;
 use ringlog_shard::{CloseReason, ConnId};
 
-use self::link::{Destination, Link};
 use self::share_state::StateSender;
 use self::transactions::Sender;
 use crate::context::Context;
-use crate::event::{
+use crate::message::event::{
     DeadLetters, EndLookup, Inquiry, ListedInquiry, RemoteMarker, RemoteStateCall, Verification,
 };
 use crate::replication::follower::Follower;

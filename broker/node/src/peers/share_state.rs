@@ -9,16 +9,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::discriminant;
 use std::time::Duration;
 
+use ringlog_api::share_state::{Delete, Entry, Initialize, Read, StateApi, Summary, Write};
 use ringlog_coordinators::Answer;
 use ringlog_coordinators::share::state::{StateRequest, StateResult};
+use ringlog_net::link::{Destination, Link, Response};
 use ringlog_partition::slab::Key;
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::link::{Destination, Link, Response};
-use crate::api::share_state::{Delete, Entry, Initialize, Read, StateApi, Summary, Write};
 use crate::context::Context;
-use crate::event::RemoteStateCall;
+use crate::message::event::RemoteStateCall;
 use crate::message::{CoordinatorCaller, Message};
 
 /// The most connections for reads and writes, for initializations and deletions, and for summaries.

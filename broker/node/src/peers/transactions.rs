@@ -7,7 +7,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use ringlog_api::partitions::Answer;
 use ringlog_coordinators::txn;
+use ringlog_net::link::Link;
+use ringlog_net::resolver::Resolver;
 use ringlog_shard::CloseReason;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::add_partitions_to_txn::{
@@ -20,11 +23,8 @@ use ringlog_wire::api::write_txn_markers::{
 };
 use ringlog_wire::{ErrorCode, message};
 
-use super::link::Link;
-use super::resolver::Resolver;
-use crate::api::partitions::Answer;
 use crate::context::Context;
-use crate::event::{RemoteMarker, Verification};
+use crate::message::event::{RemoteMarker, Verification};
 use crate::message::{Answered, Message};
 
 /// How long a response may take. A partition that cannot replicate delays the calls behind it by
@@ -38,7 +38,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_SPAN: Duration = Duration::from_millis(100);
 
 /// The most calls in one request. With the longest transactional ids, they must fit into
-/// [`crate::api::cost::BODY_BYTES_MAX`].
+/// [`ringlog_api::cost::BODY_BYTES_MAX`].
 const CALLS_MAX: usize = 200;
 
 /// A kind of call to another broker. Many calls are batched into one request.

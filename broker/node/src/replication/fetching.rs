@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::{TopicPartition, by_topic};
+use ringlog_net::link::{Link, backoff};
 use ringlog_partition::replica::session::FollowerSession;
 use ringlog_partition::replica::{FetchPosition, WRITE_WAIT_MAX};
 use ringlog_shard::buf::Landing;
@@ -25,7 +26,6 @@ use ringlog_wire::api::list_offsets::{
 
 use super::followed::{Followed, Records, partition_bytes_max, window_bytes};
 use crate::context::Context;
-use crate::peers::link::{Link, backoff};
 
 /// The state of fetching from one leader.
 #[derive(Default)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ringlog_metadata::cluster::throttle;
 use ringlog_metadata::cluster::throttle::Side;
 use ringlog_metadata::{TopicPartition, names};
+use ringlog_net::link::backoff;
 use ringlog_partition::replica::schedule::Schedule;
 use ringlog_partition::replica::{FetchPosition, FollowerError, Partition};
 use ringlog_partition::slab::Key;
@@ -17,9 +18,8 @@ use ringlog_storage::{AppendError, BLOCK_BYTES};
 use ringlog_wire::batch::BatchHeader;
 
 use crate::context::Context;
-use crate::event::Event;
-use crate::memory::{LogChunk, LogMemory, PoolMemory};
-use crate::peers::link::backoff;
+use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
+use crate::message::event::Event;
 
 /// After this many consecutive failures (about 3 seconds), a partition's error is logged. Fewer
 /// failures are normal while metadata propagates.

@@ -5,6 +5,7 @@
 use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
+use ringlog_net::link::Link;
 use ringlog_partition::replica::schedule::Schedule;
 use ringlog_shard::buf::Landing;
 use ringlog_shard::{CloseReason, ConnId};
@@ -14,7 +15,6 @@ use super::fetching::Fetching;
 use super::followed::Followed;
 use super::receiving::Receiving;
 use crate::context::Context;
-use crate::peers::link::Link;
 
 /// Follows one leader.
 pub struct Follower {

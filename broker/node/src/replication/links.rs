@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringlog_api::Request;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::{Operation, Resource, Subject};
 use ringlog_partition::replica::pusher::LinkId;
@@ -13,10 +14,9 @@ use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::link::{API, Action, Entry, PUSH_BYTES, Push, Report, Terms};
 
-use crate::api::Request;
 use crate::context::Context;
+use crate::context::outbox::ToClient;
 use crate::message::{LinkMessage, Message};
-use crate::outbox::ToClient;
 
 /// The most reports of one link that may wait for other shards. A follower that keeps to the
 /// protocol reports only what it was sent, so it stays far below this.

@@ -20,9 +20,9 @@ use ringlog_wire::link::{Action, Entry, Push, Report, StreamId};
 
 use super::upkeep;
 use crate::context::Context;
-use crate::disk::read::{ColdRead, ReadFor, within_a_read};
-use crate::event::Event;
-use crate::memory::LogMemory;
+use crate::files::read::{ColdRead, ReadFor, within_a_read};
+use crate::memory::pool::LogMemory;
+use crate::message::event::Event;
 use crate::message::{LinkMessage, Message};
 use crate::tier::reads;
 use crate::tier::reads::{Blocked, Read};

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::TopicPartition;
+use ringlog_net::link::Link;
 use ringlog_partition::replica::FetchPosition;
 use ringlog_partition::replica::receiver::Receiver;
 use ringlog_shard::ConnId;
@@ -16,7 +17,6 @@ use super::followed::{
     Followed, Records, following, partition_bytes_max, throttled_rate, window_bytes,
 };
 use crate::context::Context;
-use crate::peers::link::Link;
 
 /// Keepalives are sent every `replica.fetch.wait.max.ms`, but within these bounds.
 const KEEPALIVE_MIN: Duration = Duration::from_millis(10);

@@ -12,22 +12,21 @@
 //! records, and they may be Apache brokers.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::TopicPartition;
+use ringlog_net::link::{Destination, Link};
 use ringlog_partition::slab::Key;
-use ringlog_shard::Queue;
-use ringlog_shard::{CloseReason, ConnId};
+use ringlog_shard::{CloseReason, ConnId, Queue};
 use ringlog_storage::{CHECK_STEP_BYTES, Checked, DiskError, Log, Refill, SegmentCheck};
 use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use ringlog_wire::link::{self, Action, Entry, Report};
 
 use crate::context::Context;
-use crate::event::Event;
-use crate::memory::LogMemory;
+use crate::logs::gaps::{give_up, other_replicas};
+use crate::memory::pool::LogMemory;
+use crate::message::event::Event;
 use crate::message::{Completion, RepairJob};
-use crate::peers::link::{Destination, Link};
 
 /// For how many milliseconds readers wait for a repair. After that they get CORRUPT_MESSAGE.
 const READERS_WAIT_MS: i64 = 30_000;
@@ -104,29 +103,6 @@ fn repairable<'a>(cx: &'a Context<'_>, slot: Key) -> Option<&'a Log<LogMemory>> 
     let hosted = cx.logs.get(slot).filter(|it| !it.deleted && !cx.world.stopping)?;
     let replicas = &cx.world.image.partition(hosted.of.topic, hosted.of.index)?.replicas;
     Some(&hosted.partition.log).filter(|log| replicas.len() > 1 && !log.is_failed())
-}
-
-/// Whether a reader has to wait at a gap between two segments, because it may be refilled.
-pub fn must_fill(cx: &mut Context<'_>, slot: Key, gap: Range<i64>) -> bool {
-    let is_suspect = cx.logs.get(slot).is_some_and(|it| it.partition.log.is_gap_suspect(gap.end));
-    if is_suspect && other_replicas(cx, slot).is_empty() {
-        give_up(cx, slot, gap);
-        return false;
-    }
-    is_suspect
-}
-
-/// Lets readers skip offsets that no replica has.
-fn give_up(cx: &mut Context<'_>, slot: Key, offsets: Range<i64>) {
-    let Some(log) = cx.logs.get_mut(slot).map(|it| &mut it.partition.log) else { return };
-    log.accept_gap(offsets.end);
-    cx.counters.faults.corrupt_reads += 1;
-    tracing::error!(
-        partition = %log.dir().display(),
-        ?offsets,
-        "no replica has these offsets, so readers skip them. Unless the topic was once compacted, \
-         a segment was lost"
-    );
 }
 
 impl Repairs {
@@ -247,7 +223,7 @@ impl Repairs {
         };
         let Some((task, stage)) = next else { return };
         if repairable(cx, task.slot).is_none_or(|log| log.is_check_stale(&task.check)) {
-            for link in &mut self.link {
+            if let Some(link) = &mut self.link {
                 link.set_address(cx.core, None);
             }
             let offset = task.wanted.unwrap_or(task.check.offset());
@@ -505,14 +481,6 @@ impl Repairs {
         let end_offset = task.check.end_offset();
         self.continue_at(cx, task, end_offset);
     }
-}
-
-/// The other replicas of the log in `slot`.
-fn other_replicas(cx: &Context<'_>, slot: Key) -> Vec<i32> {
-    let of = cx.logs.get(slot).map(|hosted| hosted.of);
-    let partition = of.and_then(|of| cx.world.image.partition(of.topic, of.index));
-    let replicas = partition.iter().flat_map(|partition| &partition.replicas);
-    replicas.copied().filter(|id| *id != cx.shared.config.node_id).collect()
 }
 
 /// Starts one step of a check. It has a low priority unless a reader waits for it.

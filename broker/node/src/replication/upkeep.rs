@@ -1,12 +1,12 @@
 //! The upkeep of replicated partitions: leaders' proposals go to the controller, lagging followers
 //! are found, and high watermarks are checkpointed.
 
+use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::IsrChange;
 use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 
-use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
 use crate::logs::checkpoints::Checkpoints;
 

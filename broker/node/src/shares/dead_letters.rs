@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_api::forward;
+use ringlog_api::forward::Failure;
 use ringlog_coordinators::share::letters::{Letter, Letters};
 use ringlog_metadata::dead_letters::{self, Mailbox, Route};
 use ringlog_partition::slab::Key;
@@ -17,12 +19,11 @@ use ringlog_wire::batch::end_offset;
 
 use super::hosted::{Hosted, Mail};
 use super::partitions::SharePartitions;
-use crate::api::forward::{self, Failure};
 use crate::context::Context;
-use crate::data::fetch::Fetches;
-use crate::disk::read::READ_BYTES_MAX;
-use crate::event::{DeadLetters, Event};
+use crate::files::read::READ_BYTES_MAX;
 use crate::message::Completion;
+use crate::message::event::{DeadLetters, ShareEvent};
+use crate::requests::fetch::Fetches;
 
 /// The most batches that a shard has under way.
 const BATCHES_MAX: usize = 8;
@@ -127,7 +128,7 @@ impl Post {
             Some(Creation::Asked) => {}
             None => {
                 self.creations.insert(name.clone(), Creation::Asked);
-                cx.emit(Event::CreateDeadLetterTopic(topic));
+                cx.emit(ShareEvent::CreateDeadLetterTopic(topic));
             }
         }
         format!("the topic {name} is being created")
@@ -156,7 +157,7 @@ impl Post {
         parcel.offsets = offsets;
         let topic = parcel.mailbox.name.clone();
         let to = parcel.mailbox.of;
-        cx.emit(Event::WriteDeadLetters(DeadLetters { sender, topic, to, batch }));
+        cx.emit(ShareEvent::WriteDeadLetters(DeadLetters { sender, topic, to, batch }));
     }
 
     /// The write of a batch has ended.
@@ -173,7 +174,7 @@ impl Post {
             _ => Err(format!("{}-{} answers {error}", mailbox.name, mailbox.of.index)),
         };
         partitions.letters_written(cx, key, result);
-        cx.emit(Event::DeadLettersDue);
+        cx.emit(ShareEvent::DeadLettersDue);
     }
 }
 

@@ -4,6 +4,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use ringlog_api::fetch::{Fetched, Tiered};
+use ringlog_api::share_fetch::FetchBudget;
 use ringlog_coordinators::share::letters::Letter;
 use ringlog_coordinators::share::partition::{
     Acquired, Holder, LogBatch, Refusal, SharePartition, Tally, Turn,
@@ -19,13 +21,11 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{Outline, end_offset, outlines};
 
 use super::memory::Holding;
-use crate::api::fetch::{Fetched, Tiered};
-use crate::api::share_fetch::FetchBudget;
 use crate::context::Context;
-use crate::data::fetch::Fetches;
-use crate::disk::read::READ_BYTES_MAX;
-use crate::event::{Event, StateCaller};
-use crate::share_message::{Portion, ShareMessage};
+use crate::files::read::READ_BYTES_MAX;
+use crate::message::event::{Event, StateCaller};
+use crate::message::share::{Portion, ShareMessage};
+use crate::requests::fetch::Fetches;
 
 /// The bytes of a visit's first read. A fetch counts records and not bytes, so it begins with a
 /// small read, and doubles the size until it has enough.

@@ -6,13 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use ringlog_coordinators::share::session::Memory;
+use ringlog_metrics::refusals::{Fault, Lack};
 
-use crate::account::{Account, Charge, Use};
 use crate::context::Context;
-use crate::refusals::{Fault, Lack};
+use crate::memory::account::{Account, Charge, Use};
 
 /// The bytes that each client holds on one shard.
 #[derive(Default)]

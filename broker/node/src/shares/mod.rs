@@ -27,18 +27,18 @@ mod requests;
 use std::sync::Arc;
 use std::time::Instant;
 
+use ringlog_api::fetch::Grant;
+use ringlog_api::share_fetch::ShareRequest;
+use ringlog_api::{Request, World};
 use ringlog_metadata::group_config::{ShareSettings, share_settings};
 use rustc_hash::FxHashMap;
 
 use self::dead_letters::Post;
 use self::partitions::SharePartitions;
 use self::requests::ShareRequests;
-use crate::api::fetch::Grant;
-use crate::api::share_fetch::ShareRequest;
-use crate::api::{Request, World};
 use crate::context::Context;
-use crate::data::fetch::Fetches;
-use crate::share_message::ShareMessage;
+use crate::message::share::ShareMessage;
+use crate::requests::fetch::Fetches;
 
 /// For how many groups a shard remembers the settings.
 const SETTINGS_MAX: usize = 256;

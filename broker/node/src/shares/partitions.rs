@@ -9,11 +9,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_api::fetch::Fetched;
+use ringlog_api::partitions::{OffsetFound, OffsetLookup};
 use ringlog_coordinators::share::partition::{Refusal, SharePartition, Tally};
 use ringlog_coordinators::share::session::{Memory, Session};
 use ringlog_coordinators::share::state::{ShareKey, StateError, StateResult};
 use ringlog_metadata::group_config::{OffsetReset, ShareSettings};
 use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_metrics::shares::ShareFigures;
 use ringlog_partition::slab::{Key, Slab};
 use ringlog_partition::topics::Place;
 use ringlog_wire::ErrorCode;
@@ -22,14 +25,11 @@ use rustc_hash::FxHashMap;
 
 use super::hosted::{BROKEN, DiskRead, EntryId, Hosted, Mail, Stage};
 use super::memory::Holders;
-use crate::api::fetch::Fetched;
-use crate::api::partitions::{OffsetFound, OffsetLookup};
 use crate::context::Context;
-use crate::data::fetch::Fetches;
-use crate::data::offsets::OffsetLookups;
-use crate::event::Event;
-use crate::metrics::shares::ShareFigures;
-use crate::share_message::{Change, ShareMessage, Visit};
+use crate::message::event::ShareEvent;
+use crate::message::share::{Change, ShareMessage, Visit};
+use crate::requests::fetch::Fetches;
+use crate::requests::offsets::OffsetLookups;
 
 /// The memory of a share partition without its group's id and its state machine, in bytes.
 const HOSTED_BYTES: usize = 1 << 10;
@@ -173,7 +173,7 @@ impl SharePartitions {
                 Some(false) => {
                     hosted.mail = Mail::Busy;
                     self.with_letters.push_back(key);
-                    cx.emit(Event::DeadLettersDue);
+                    cx.emit(ShareEvent::DeadLettersDue);
                 }
                 Some(true) => hosted.mail_trouble = None,
                 None => {}

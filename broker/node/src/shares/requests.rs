@@ -8,10 +8,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_api::fetch::Grant;
+use ringlog_api::share_fetch::{FetchBudget, ShareRequest, ShareResult};
+use ringlog_api::{ReplyTo, Request, share_fetch};
 use ringlog_coordinators::share::partition::{Acknowledgement, Refusal};
 use ringlog_coordinators::share::session::{Memory, Session, Update, Updated};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::group_config::ShareSettings;
+use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::gather::ByShard;
 use ringlog_partition::slab::{Key, Slab};
 use ringlog_partition::tier::read_cache::EXPECTED_MS;
@@ -22,13 +26,9 @@ use ringlog_wire::api::share_acknowledge::{SESSION_CLOSE, SESSION_OPEN};
 use rustc_hash::FxHashMap;
 
 use super::memory::{Holders, Holding};
-use crate::api::fetch::Grant;
-use crate::api::share_fetch::{self, FetchBudget, ShareRequest, ShareResult};
-use crate::api::{ReplyTo, Request};
 use crate::context::Context;
-use crate::data::fetch::{FETCH_WAIT_MAX, PASS_WAIT_MIN};
-use crate::refusals::{Fault, Lack};
-use crate::share_message::{Change, Portion, ShareMessage, Visit};
+use crate::message::share::{Change, Portion, ShareMessage, Visit};
+use crate::requests::fetch::{FETCH_WAIT_MAX, PASS_WAIT_MIN};
 
 /// How many more partitions a session may have than the cluster has. A client may know of new
 /// topics before this broker does, and may not know yet that others are deleted.
@@ -337,7 +337,7 @@ impl ShareRequests {
             let Some(pending) = self.pending.get_mut(key) else { continue };
             self.deadlines.remove(&(pending.deadline, key));
             pending.deadline = cx.core.now();
-            for fetch in &mut pending.fetch {
+            if let Some(fetch) = &mut pending.fetch {
                 fetch.to_visit.clear();
             }
             self.proceed(cx, key);

@@ -11,6 +11,7 @@ use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_metadata::Image;
 use ringlog_metadata::internal_topics::CommittedOffsets;
 use ringlog_metadata::topic_config::ConfigSources;
+use ringlog_metrics::status::BackupStatus;
 use ringlog_partition::slab::Key;
 use ringlog_partition::tier::backup;
 use ringlog_partition::tier::backup::{Backup, Draft, Head, Next, Stamp, Writer};
@@ -19,7 +20,6 @@ use ringlog_partition::tier::settings::TierSettings;
 use crate::context::Context;
 use crate::coordinators::Coordinators;
 use crate::message::{BackupJob, Completion};
-use crate::status::BackupStatus;
 
 /// What a backup holds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

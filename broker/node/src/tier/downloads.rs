@@ -12,10 +12,9 @@ use ringlog_partition::tier::settings::TierSettings;
 use ringlog_partition::topics::Place;
 use ringlog_shard::buf::{AppendChunk, Slice};
 
-use crate::context::Context;
-use crate::disk::caches;
-use crate::event::Event;
-use crate::memory::piece_sizes;
+use crate::context::{Context, caches};
+use crate::memory::pool::piece_sizes;
+use crate::message::event::Event;
 use crate::message::{Completion, Downloaded};
 
 /// How often queued downloads look for memory, or at the throttle.

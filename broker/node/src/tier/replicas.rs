@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
+use ringlog_config::random_uuid;
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::Key;
 use ringlog_partition::tier::bucket::{Answer, BucketError, Request};
@@ -16,11 +17,11 @@ use ringlog_partition::tier::replica::{
 use ringlog_partition::tier::settings::TierSettings;
 use ringlog_storage::{Piece, UploadError};
 
-use crate::context::{Context, random_uuid};
-use crate::event::Event;
-use crate::memory::PoolMemory;
+use crate::context::Context;
+use crate::logs::gaps::must_fill;
+use crate::memory::pool::PoolMemory;
+use crate::message::event::Event;
 use crate::message::{Completion, TierJob};
-use crate::replication::repair::must_fill;
 
 /// No replica begins a task while the shard's replicas have this many requests in flight.
 const REQUESTS_MAX: usize = 32;

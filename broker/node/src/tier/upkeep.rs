@@ -3,14 +3,15 @@
 
 use std::iter;
 
+use ringlog_config::random_uuid;
 use ringlog_metadata::Delta;
+use ringlog_metrics::status::BucketStatus;
 use ringlog_partition::tier::janitor::Janitor;
 use ringlog_partition::tier::owner::{BrokerView, Ownership};
 use ringlog_partition::tier::settings::TierSettings;
 
-use crate::context::{Context, random_uuid};
+use crate::context::Context;
 use crate::message::{BucketJob, Completion};
-use crate::status::BucketStatus;
 
 /// The work on the bucket that belongs to no partition. Only shard 0 of a broker with a bucket has
 /// any.

@@ -13,14 +13,14 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use broker::Broker;
+use controller::{Controller, REPLICAS, SESSION_TIMEOUT, VERSION_DESCRIBING};
 use ringlog_shard::sim;
 use ringlog_storage::Durability;
 
 use crate::clients::{self, Client, Target, worker};
 use crate::history::History;
 use crate::invariants::{self, liveness};
-use broker::Broker;
-use controller::{Controller, REPLICAS, SESSION_TIMEOUT, VERSION_DESCRIBING};
 
 /// The length of the period in which clients run and new faults start.
 const FAULTY_SPAN: Duration = Duration::from_secs(20);
@@ -196,7 +196,7 @@ impl Cluster {
         let finish = broker.with_server(|server| server.begin_survey());
         sim::sleep(POLL).await;
         let mut offline = finish().snapshots.into_iter().flat_map(|shard| shard.offline);
-        let asks = offline.any(|(cause, _)| cause == ringlog_node::offline::Cause::RecordsLost);
+        let asks = offline.any(|(cause, _)| cause == ringlog_metrics::offline::Cause::RecordsLost);
         if asks {
             broker.stop().await;
         }

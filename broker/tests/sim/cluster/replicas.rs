@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_dirs::blocking::BlockingDisk;
 use ringlog_metadata::names::SHARE_STATE_TOPIC;
-use ringlog_node::BlockingDisk;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};

@@ -57,7 +57,8 @@ impl OwnController {
         let address = (node.address.ip().to_string(), CONTROLLER_PORT);
         let voters = [bootstrap::voter(node.id, identity.directory, "CONTROLLER", address)];
         for step in datadir::controller_format_steps(sim::wall_ms(), node.id, identity, &voters) {
-            node.in_data_dir(|data| ringlog_node::carry_out(data, &step)).expect("a sound disk");
+            node.in_data_dir(|data| ringlog_dirs::blocking::carry_out(data, &step))
+                .expect("a sound disk");
         }
         let (config, clocks) = node.configure();
         let started = node.machine.execute(|| ControllerServer::start(config, clocks));

@@ -36,7 +36,7 @@ impl Log {
 /// Like [`tell`], but the story can read what the brokers log.
 pub fn tell_with_log(setup: Setup, story: impl AsyncFnOnce(Story, Log) + Clone + 'static) {
     let log = Log::default();
-    let filter = "ringlog_broker=info,ringlog_node=info";
+    let filter = ringlog_metrics::loggers::with_targets("ringlog_broker=info");
     let writer = log.clone();
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
     // With only one dispatcher, `tracing` would let other tests' threads disable the lines.

@@ -45,9 +45,10 @@ use std::fmt::Debug;
 use std::rc::Rc;
 use std::time::Duration;
 
+use controller::{Controller, OwnController};
 use ringlog_console::health::Survey;
 use ringlog_metadata::{Fold, Image, PartitionImage};
-use ringlog_node::metrics::report;
+use ringlog_metrics::report;
 use ringlog_shard::sim::{self, Crash};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::Api;
@@ -59,7 +60,6 @@ use crate::cluster::broker::Broker;
 use crate::cluster::controller::{self as model, CLUSTER_ID};
 use crate::quorum::Nodes;
 use crate::tier::bucket::Bucket;
-use controller::{Controller, OwnController};
 
 /// How often a condition is checked while a story waits for it.
 const POLL: Duration = Duration::from_millis(20);

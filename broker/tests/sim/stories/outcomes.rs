@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringlog_console::health::findings;
-use ringlog_node::metrics::snapshot::Figures;
+use ringlog_metrics::snapshot::Figures;
 use ringlog_shard::sim::{self, DiskFault};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};

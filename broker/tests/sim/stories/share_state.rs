@@ -3,10 +3,10 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use ringlog_api::share_state::{Initialize, StateApi, Summary, Write};
 use ringlog_coordinators::share::state::{StateRequest, StoredState};
 use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
 use ringlog_metadata::names::SHARE_STATE_TOPIC;
-use ringlog_node::api::share_state::{Initialize, StateApi, Summary, Write};
 use ringlog_shard::sim::{self, Crash};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{

@@ -7,22 +7,21 @@
 //! [`ringlog_storage::journal`] has the format and the replay. Here, [`writing`] writes a journal,
 //! [`room`] decides when its space is reused, and [`fences`] makes outdated entries void.
 
-pub mod fences;
 pub mod room;
 mod writing;
 
 use std::io;
 use std::time::Instant;
 
+use ringlog_dirs::log_dirs::LogDir;
+use ringlog_metrics::DiskKindOf;
 use ringlog_partition::slab::Key;
 use ringlog_shard::fs::File;
 use ringlog_storage::journal::{Kind, Name};
 
 use self::writing::Journal;
 use crate::context::Context;
-use crate::disk::log_dirs::LogDir;
 use crate::disk::space_monitor::PREALLOCATION_KEEP_BYTES;
-use crate::metrics::DiskKindOf;
 
 /// Each second, this many logs are written because they have waited longest. So a quiet broker's
 /// segments are complete within a second.

@@ -12,7 +12,7 @@ use ringlog_partition::slab::Key;
 use ringlog_storage::journal::Kind;
 use ringlog_storage::{Extent, FileId};
 
-use crate::logs::table::{JournalUse, Logs};
+use crate::context::logs::{JournalUse, Logs};
 
 /// A pin covers a log's entries in 1/16 of the journal, which bounds the number of pins.
 const PINS_PER_LAP: u64 = 16;

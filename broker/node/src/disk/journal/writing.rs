@@ -6,6 +6,9 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use ringlog_dirs::log_dirs::LogDirs;
+use ringlog_dirs::scheduler::Class;
+use ringlog_metrics::DiskKindOf;
 use ringlog_partition::slab::Key;
 use ringlog_shard::buf::CHUNK_BYTES_MAX;
 use ringlog_shard::fs::File;
@@ -16,12 +19,9 @@ use ringlog_storage::{BLOCK_BYTES, Extent, LogConfig};
 
 use super::room::Room;
 use crate::context::Context;
-use crate::disk::log_dirs::LogDirs;
-use crate::disk::scheduler::Class;
-use crate::disk::state::DiskWork;
-use crate::logs::table::Hosted;
-use crate::memory::piece_sizes;
-use crate::metrics::DiskKindOf;
+use crate::context::disk::DiskWork;
+use crate::context::logs::Hosted;
+use crate::memory::pool::piece_sizes;
 
 /// The size of the largest frame. It stays in the CPU's cache between its copy, its checksum and
 /// its write.

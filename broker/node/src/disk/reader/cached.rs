@@ -1,4 +1,4 @@
-//! Reads of records go through the [read cache](crate::disk::read_cache). A read is served
+//! Reads of records go through the [read cache](crate::files::read_cache). A read is served
 //! from the cache, or waits for a disk read of the same bytes that is in flight, or goes to the
 //! disk itself. Every disk read fills the cache.
 //!
@@ -7,14 +7,14 @@
 
 use std::io;
 
+use ringlog_dirs::scheduler::Class;
 use ringlog_shard::buf::{CHUNK_SIZES, ReadBuf};
 use ringlog_storage::{DiskPlan, ReadError, ReadPlan};
 
 use super::{DiskReader, end_read, read_handle};
 use crate::context::Context;
-use crate::disk::read::{ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read};
-use crate::disk::read_cache::{RunEnd, SegmentOffset};
-use crate::disk::scheduler::Class;
+use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read};
+use crate::files::read_cache::{RunEnd, SegmentOffset};
 
 /// The most reads that wait for one disk read. Further fetches try again later. Without a limit,
 /// the reads of abandoned fetches would pile up behind a disk that hangs.

@@ -7,8 +7,8 @@ use ringlog_wire::batch::{BatchError, Codecs};
 
 use super::{DiskReader, end_read, read_blocking};
 use crate::context::Context;
-use crate::disk::read::{BlockingRead, ColdRead, ReadFor};
-use crate::event::Event;
+use crate::files::read::{BlockingRead, ColdRead, ReadFor};
+use crate::message::event::Event;
 
 /// The most compressed batches that a shard decompresses at once for timestamp searches.
 const SEARCHES_MAX: usize = 2;

@@ -18,8 +18,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_cluster::membership::handle::MembershipMessage;
+use ringlog_config::random_uuid;
+use ringlog_dirs::blocking::disk_error;
+use ringlog_dirs::log_dirs::{LogDirs, Visit};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::directories::move_rate;
+use ringlog_metrics::offline::Cause;
 use ringlog_partition::datadir::homes::{Future, Home};
 use ringlog_partition::datadir::several::MoveNames;
 use ringlog_partition::slab::Key;
@@ -29,15 +34,11 @@ use ringlog_storage::{CopyError, Disk, DiskError, DiskErrorKind, Log, LogCopy, S
 use ringlog_wire::ErrorCode;
 
 use super::{Lifecycle, REOPEN_AFTER_MS, fence, take_out};
-use crate::cluster::handle::MembershipMessage;
-use crate::context::{Context, random_uuid};
-use crate::disk::blocking::disk_error;
-use crate::disk::log_dirs::{LogDirs, Visit};
-use crate::event::Event;
-use crate::logs::table::MoveStep;
-use crate::memory::LogMemory;
+use crate::context::Context;
+use crate::context::logs::MoveStep;
+use crate::memory::pool::LogMemory;
+use crate::message::event::Event;
 use crate::message::{AfterCheckpoint, Completion, Message, MoveJob, Route};
-use crate::offline::Cause;
 
 /// The most bytes that one step copies. The log is closed when its copy lacks less than a step.
 const STEP_BYTES_MAX: u64 = 4 << 20;

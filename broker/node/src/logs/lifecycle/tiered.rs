@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_metadata::{Delta, TopicPartition, tiering};
+use ringlog_metrics::offline::Cause;
 use ringlog_partition::topics::Place;
 use ringlog_shard::Queue;
 use ringlog_storage::RecoveryHint;
@@ -15,9 +16,8 @@ use ringlog_wire::ErrorCode;
 
 use super::Lifecycle;
 use crate::context::Context;
-use crate::logs::table::Hosted;
+use crate::context::logs::Hosted;
 use crate::message::Completion;
-use crate::offline::Cause;
 
 /// Whether the partition's topic has tiered storage that this broker cannot use.
 pub(super) fn is_withheld(cx: &Context<'_>, of: TopicPartition) -> bool {

@@ -1,0 +1,99 @@
+//! DescribeAcls · key 29, CreateAcls · key 30, DeleteAcls · key 31 · v1–3 (KIP-140)
+//!
+//! A node lists the ACLs of its own image, and the controller changes them. A node without an
+//! authorizer answers SECURITY_DISABLED, as Kafka does. Tools such as MirrorMaker 2 take that code
+//! as the sign to leave ACLs alone.
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::access::filter;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::delete_acls::DeleteAclsFilter;
+use ringlog_wire::api::describe_acls::{
+    AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
+};
+use ringlog_wire::message::Message;
+
+use super::{Outcome, Request, World, forward};
+use crate::controller::{Answer, Call, Handled};
+use crate::guard::Policy;
+
+const NO_AUTHORIZER: &str = "No Authorizer is configured.";
+
+/// Answers a DescribeAcls request.
+pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
+    request.answer(|body| list(world.policy(), body))
+}
+
+/// Like [`describe`], on the controller listener.
+pub(crate) fn describe_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    let response = list(call.policy, Message::read(request.version, request.body)?);
+    Ok(Answer::Now(request.reply_to().answer(&response).bytes))
+}
+
+fn list(policy: Policy<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
+    let asked = DeleteAclsFilter {
+        resource_type_filter: request.resource_type_filter,
+        resource_name_filter: request.resource_name_filter,
+        pattern_type_filter: request.pattern_type_filter,
+        principal_filter: request.principal_filter,
+        host_filter: request.host_filter,
+        operation: request.operation,
+        permission_type: request.permission_type,
+    };
+    let disabled =
+        (ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker".into());
+    if let Err((error_code, text)) = policy.authorizer.ok_or(disabled).and(filter::check(&asked)) {
+        return DescribeAclsResponse {
+            error_code,
+            error_message: Some(text),
+            ..Default::default()
+        };
+    }
+    let mut patterns = BTreeMap::<_, Vec<_>>::new();
+    for acl in policy.acls.all().filter(|acl| filter::matches(&asked, acl)) {
+        let pattern = (acl.resource_type, &acl.resource_name, acl.pattern_type);
+        patterns.entry(pattern).or_default().push(AclDescription {
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        });
+    }
+    let resources = patterns.into_iter().map(|((resource_type, name, pattern_type), acls)| {
+        DescribeAclsResource { resource_type, resource_name: name.clone(), pattern_type, acls }
+    });
+    DescribeAclsResponse { resources: resources.collect(), ..Default::default() }
+}
+
+/// Forwards a CreateAcls or DeleteAcls request, if this broker has an authorizer.
+pub fn change(world: &World, request: &Request<'_>) -> Outcome {
+    match world.config.authorizer {
+        Some(_) => forward::handle(request),
+        None => forward::refusal(request, ErrorCode::SecurityDisabled, NO_AUTHORIZER)
+            .map_or_else(Outcome::Close, Outcome::Reply),
+    }
+}
+
+/// The answer of a controller without an authorizer, if this is one.
+fn disabled(call: &Call<'_>, request: &Request<'_>) -> Option<Handled> {
+    call.policy.authorizer.is_none().then(|| {
+        let reply = forward::refusal(request, ErrorCode::SecurityDisabled, NO_AUTHORIZER);
+        Ok(Answer::Now(reply.expect("the controller has checked the request's form").bytes))
+    })
+}
+
+pub(crate) fn create(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    let mut ids = call.new_uuid;
+    disabled(call, request).unwrap_or_else(|| {
+        call.administer(request, |it, now_ms, asked, out| {
+            it.create_acls(now_ms, asked, &mut ids, out)
+        })
+    })
+}
+
+pub(crate) fn delete(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    disabled(call, request).unwrap_or_else(|| {
+        call.administer(request, |it, now_ms, asked, out| it.delete_acls(now_ms, asked, out))
+    })
+}

@@ -1,0 +1,238 @@
+//! AlterConfigs · key 33 · v0–2, and IncrementalAlterConfigs · key 44 · v0–1.  They are flexible
+//! from v2 and v1 respectively; the versions differ in nothing else.
+//!
+//! AlterConfigs replaces all the settings of a resource, and IncrementalAlterConfigs changes some.
+//! As in Kafka, the broker checks the resources that concern brokers, and forwards those that it
+//! has not refused. The controller decides on them ([`ringlog_controller::decisions`]).
+
+use std::collections::HashMap;
+
+use ringlog_controller::decisions::alter::{
+    Change, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
+    check_cordon_support, check_repetitions,
+};
+use ringlog_metadata::MetadataError;
+use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
+use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_wire::api::alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
+use ringlog_wire::api::incremental_alter_configs::{
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
+use ringlog_wire::error::ErrorCode;
+use ringlog_wire::message::Message;
+
+use super::{Outcome, Request, World, broker_loggers, certificates, forward};
+use crate::config_results::{Resource, reply};
+use crate::outcome::Check;
+
+/// The result for each resource, by its type and its name in the metadata log.
+type Results = HashMap<Resource, Result<(), MetadataError>>;
+
+/// The resources of a request, after the broker's checks.
+struct Checked {
+    /// Each resource as the client has named it, with its name in the log or its refusal.
+    resources: Vec<(Resource, Result<String, MetadataError>)>,
+}
+
+/// Checks that this broker is asked to cordon only its own log directories (KIP-1066).
+fn check_cordons(world: &World, change: &ResourceChange) -> Result<(), MetadataError> {
+    let is_own =
+        change.kind == RESOURCE_BROKER && change.name == Ok(world.config.node_id.to_string());
+    let added =
+        change.changes.iter().filter(|(name, op, _)| name == CORDONED && *op != Op::Subtract);
+    let mut values = added.filter(|_| is_own).filter_map(|(.., value)| value.as_deref());
+    let checked = values.try_for_each(|value| check_cordoned(value, &world.config.log_dirs));
+    checked.map_err(|why| (ErrorCode::InvalidRequest, why))
+}
+
+/// Checks that this broker has the memory for a new limit on the size of batches. A stored value
+/// passes, because tools repeat it when they change other settings.
+fn check_batch_limit(world: &World, change: &ResourceChange) -> Result<(), MetadataError> {
+    let setting = match change.kind {
+        RESOURCE_TOPIC => "max.message.bytes",
+        RESOURCE_BROKER => "message.max.bytes",
+        _ => return Ok(()),
+    };
+    let stored = || world.image.configs_of(change.kind, change.name.as_ref().ok()?)?.get(setting);
+    match change.changes.iter().find(|(name, ..)| name == setting) {
+        Some((_, Op::Set, Some(value))) if stored() != Some(value) => {
+            let checked = world.config.check_batch_limit(setting, value);
+            checked.map_err(|why| (ErrorCode::InvalidConfig, why))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl Checked {
+    fn new(
+        world: &World,
+        named: impl Iterator<Item = Resource>,
+        changes: &[ResourceChange],
+    ) -> Checked {
+        let check = |(change, once): (&ResourceChange, Result<(), MetadataError>)| {
+            once.and_then(|()| check_before_forwarding(change))?;
+            check_cordons(world, change)?;
+            check_cordon_support(&world.image, change)?;
+            check_batch_limit(world, change)?;
+            Ok(change.name.clone().expect("a resource with an invalid name is refused"))
+        };
+        Checked {
+            resources: named
+                .zip(changes.iter().zip(check_repetitions(changes)).map(check))
+                .collect(),
+        }
+    }
+
+    /// Removes the refused resources from the request's `list`. `name` finds a resource's name.
+    fn keep_accepted<R>(&self, list: &mut Vec<R>, name: fn(&mut R) -> &mut String) {
+        let mut verdicts = self.resources.iter().map(|(_, verdict)| verdict);
+        list.retain_mut(|resource| {
+            let accepted = verdicts.next().and_then(|it| it.as_ref().ok());
+            accepted.map(|accepted| name(resource).clone_from(accepted)).is_some()
+        });
+    }
+
+    /// The check of the TLS settings among the accepted `changes`, if there are any.
+    fn tls_check(
+        &self,
+        world: &World,
+        changes: &[ResourceChange],
+        replaces: bool,
+    ) -> Option<Check> {
+        let accepted = changes.iter().zip(&self.resources).filter(|(_, it)| it.1.is_ok());
+        certificates::check(world, accepted.map(|(change, _)| change), replaces)
+    }
+
+    /// Forwards `body` unless all resources are refused or `check` fails, and merges the results.
+    fn forward<R: Message + 'static>(
+        self,
+        request: &Request<'_>,
+        body: &impl Message,
+        check: Option<Check>,
+        results_of: fn(R) -> Results,
+    ) -> Outcome {
+        let to = request.reply_to();
+        let is_needed = self.resources.iter().any(|(_, verdict)| verdict.is_ok());
+        let respond = move |results: Result<Results, MetadataError>| {
+            let merge = |((kind, given), verdict): (Resource, Result<String, MetadataError>)| {
+                let result = verdict.and_then(|name| {
+                    let found = results.as_ref().map_err(Clone::clone)?.get(&(kind, name));
+                    let text = "The controller has given no result for this resource.";
+                    found.cloned().unwrap_or(Err((ErrorCode::UnknownServerError, text.into())))
+                });
+                ((kind, given), result)
+            };
+            reply(to, self.resources.into_iter().map(merge))
+        };
+        if !is_needed {
+            return Outcome::Reply(respond(Ok(Results::new())));
+        }
+        let api = (request.api, request.version);
+        let mut outcome =
+            forward::call(request, api, body, move |_, response| respond(response.map(results_of)));
+        if let Outcome::Forward(wrapped, _) = &mut outcome {
+            wrapped.check = check;
+        }
+        outcome
+    }
+}
+
+fn result_of(code: ErrorCode, message: Option<String>) -> Result<(), MetadataError> {
+    if code.is_none() { Ok(()) } else { Err((code, message.unwrap_or_default())) }
+}
+
+/// Answers an AlterConfigs request.
+pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
+    let mut body: AlterConfigsRequest = match read(request) {
+        Ok(body) => body,
+        Err(why) => return Outcome::Close(why),
+    };
+    let changes = body.resources.iter().map(|it| ResourceChange {
+        kind: it.resource_type,
+        name: name_inside(world, it.resource_type, &it.resource_name),
+        changes: it.configs.iter().map(|it| (it.name.clone(), Op::Set, it.value.clone())).collect(),
+    });
+    let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
+    let changes: Vec<_> = changes.collect();
+    let checked = Checked::new(world, named, &changes);
+    let check = checked.tls_check(world, &changes, true);
+    checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
+    checked.forward(request, &body, check, |response: AlterConfigsResponse| {
+        let results = response.responses.into_iter().map(|it| {
+            ((it.resource_type, it.resource_name), result_of(it.error_code, it.error_message))
+        });
+        results.collect()
+    })
+}
+
+/// Answers an IncrementalAlterConfigs request.
+pub fn change(world: &World, request: &Request<'_>) -> Outcome {
+    let mut body: IncrementalAlterConfigsRequest = match read(request) {
+        Ok(body) => body,
+        Err(why) => return Outcome::Close(why),
+    };
+    let changes = body.resources.iter().map(|resource| {
+        let changes = resource.configs.iter();
+        let changes = changes
+            .map(|it| (it.name.clone(), Op::from_code(it.config_operation), it.value.clone()));
+        let kind = resource.resource_type;
+        let name = &resource.resource_name;
+        let changes: Vec<_> = changes.collect();
+        let name = match name.parse::<i32>() {
+            // A broker that has died during a move cannot remove its own throttle.
+            Ok(id @ 0..) if kind == RESOURCE_BROKER && removes_throttle(&changes) => {
+                Ok(id.to_string())
+            }
+            _ => name_inside(world, kind, name),
+        };
+        ResourceChange { kind, name, changes }
+    });
+    let changes: Vec<_> = changes.collect();
+    let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
+    if let [loggers @ ResourceChange { kind: RESOURCE_BROKER_LOGGER, .. }] = &changes[..] {
+        let result = broker_loggers::alter(loggers, body.validate_only);
+        return Outcome::Reply(reply(request.reply_to(), named.zip([result])));
+    }
+    let checked = Checked::new(world, named, &changes);
+    let check = checked.tls_check(world, &changes, false);
+    checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
+    checked.forward(request, &body, check, |response: IncrementalAlterConfigsResponse| {
+        let results = response.responses.into_iter().map(|it| {
+            ((it.resource_type, it.resource_name), result_of(it.error_code, it.error_message))
+        });
+        results.collect()
+    })
+}
+
+/// Whether the changes delete rates of replication, and do nothing else.
+fn removes_throttle(changes: &[Change]) -> bool {
+    let is_removal =
+        |(name, op, _): &Change| *op == Op::Delete && name.ends_with(".replication.throttled.rate");
+    !changes.is_empty() && changes.iter().all(is_removal)
+}
+
+/// Decodes a request. The error says why its connection has to be closed.
+fn read<Q: Message>(request: &Request<'_>) -> Result<Q, String> {
+    forward::check_size(request)?;
+    Q::read(request.version, request.body).map_err(|error| error.to_string())
+}
+
+/// The name under which a resource is stored in the metadata log, or the reason why the name is
+/// invalid.
+fn name_inside(world: &World, kind: i8, name: &str) -> Result<String, String> {
+    let is_of_node = kind == RESOURCE_BROKER || kind == RESOURCE_BROKER_LOGGER;
+    if !is_of_node || (name.is_empty() && kind == RESOURCE_BROKER) {
+        return Ok(name.to_string());
+    }
+    let Ok(id) = name.parse::<i32>() else {
+        return Err(format!("Node id must be an integer, but it is: {name}"));
+    };
+    let own = world.config.node_id;
+    if id == own {
+        return Ok(own.to_string());
+    }
+    Err(match kind {
+        RESOURCE_BROKER => format!("Unexpected broker id, expected {own}, but received {id}"),
+        _ => format!("Unexpected node id. Expected {own}, but received {id}"),
+    })
+}

@@ -1,0 +1,93 @@
+//! AlterReplicaLogDirs · key 34 · v1–2.
+//!
+//! The handler only notes the request in the table of all shards, where the owner of the partition
+//! finds it within a second. As in Kafka, a path has to be spelled exactly, and if a partition is
+//! listed under two directories, the last one counts. A partition that has no replica here gets
+//! REPLICA_NOT_AVAILABLE or UNKNOWN_TOPIC_OR_PARTITION, but a later replica is created in the
+//! directory.
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::cluster::directories::is_cordoned;
+use ringlog_metrics::offline::Cause;
+use ringlog_partition::datadir::several::MoveNames;
+use ringlog_partition::replica::Role;
+use ringlog_wire::Uuid;
+use ringlog_wire::api::alter_replica_log_dirs::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirsResponse,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, PARTITIONS_MAX, Request, World, denied};
+
+/// Answers an AlterReplicaLogDirs request.
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
+    answer_each(request, |path, name, index| {
+        request_move(world, path, name, index).err().unwrap_or(ErrorCode::None)
+    })
+}
+
+fn request_move(world: &World, path: &str, name: &str, index: i32) -> Result<(), ErrorCode> {
+    let refuse_if = |is_refused, code| if is_refused { Err(code) } else { Ok(()) };
+    let dirs = &world.dirs;
+    let is_too_long = MoveNames::new(name, index, Uuid::ZERO).is_none();
+    refuse_if(is_too_long, ErrorCode::InvalidTopicException)?;
+    refuse_if(dirs.absent.iter().any(|it| it.path == path), ErrorCode::KafkaStorageError)?;
+    let dir = dirs.open.iter().position(|it| it.path == path).ok_or(ErrorCode::LogDirNotFound)?;
+    refuse_if(dirs.open[dir].is_down(), ErrorCode::KafkaStorageError)?;
+    let known = world.placed(name, index).map(|(of, _)| of);
+    let present = known.ok().and_then(|of| dirs.dir_of(of));
+    // Naming the present directory cancels a move, which a cordon must not prevent.
+    let is_barred = present != Some(dir) && is_cordoned(world.config_sources(), path);
+    refuse_if(is_barred, ErrorCode::InvalidReplicaAssignment)?;
+    if present.is_none() {
+        dirs.homes().prefer(name, index, dir);
+    }
+    let of = known?;
+    // A move is the way out of a full disk.
+    let is_offline =
+        world.offline.cause(of.topic, of.index).is_some_and(|it| it != Cause::DiskFull)
+            || present.is_some_and(|it| dirs.open[it].is_down());
+    refuse_if(is_offline, ErrorCode::KafkaStorageError)?;
+    dirs.homes().request(of, dir);
+    refuse_if(
+        present.is_none() || world.role(of) == Role::NoReplica,
+        ErrorCode::ReplicaNotAvailable,
+    )
+}
+
+/// Answers a client that lacks the right on the cluster.
+pub fn refuse(request: &Request<'_>) -> Outcome {
+    answer_each(request, |_, _, _| denied::CODE)
+}
+
+/// Gives each partition the code that `decide` makes of its directory, its topic and its index.
+fn answer_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> ErrorCode) -> Outcome {
+    let view = match AlterReplicaLogDirsRequest::decode(request.version, request.body) {
+        Ok(view) => view,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    let topics = view.dirs.iter().flat_map(|dir| &dir.topics);
+    if topics.map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
+        let name = request.api.name;
+        return Outcome::Close(format!("{name} names more than {PARTITIONS_MAX} partitions"));
+    }
+    let mut found = BTreeMap::<&str, BTreeMap<i32, &str>>::new();
+    for dir in &view.dirs {
+        for topic in &dir.topics {
+            let of_topic = found.entry(&topic.name).or_default();
+            of_topic.extend(topic.partitions.iter().map(|index| (*index, &*dir.path)));
+        }
+    }
+    let results = found.into_iter().map(|(name, partitions)| {
+        let one = |(partition_index, path)| AlterReplicaLogDirPartitionResult {
+            partition_index,
+            error_code: decide(path, name, partition_index),
+        };
+        let partitions = partitions.into_iter().map(one).collect();
+        AlterReplicaLogDirTopicResult { topic_name: name.to_string(), partitions }
+    });
+    let response = AlterReplicaLogDirsResponse { throttle_time_ms: 0, results: results.collect() };
+    Outcome::Reply(request.reply_to().answer(&response))
+}

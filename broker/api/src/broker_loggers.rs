@@ -1,0 +1,57 @@
+//! Changes this broker's logger levels, for IncrementalAlterConfigs (KIP-412).
+//!
+//! The levels belong to the process, so no controller is asked.
+
+use ringlog_controller::decisions::alter::{Change, Op, ResourceChange, check_form};
+use ringlog_metadata::MetadataError;
+use ringlog_metrics::loggers;
+use ringlog_metrics::loggers::{LEVELS, Loggers, ROOT};
+use ringlog_wire::error::ErrorCode;
+use tracing::level_filters::LevelFilter;
+
+/// Makes all changes of a broker logger resource, or none of them.
+pub(crate) fn alter(resource: &ResourceChange, validate_only: bool) -> Result<(), MetadataError> {
+    let invalid = |text: &str| (ErrorCode::InvalidRequest, text.to_string());
+    check_form(resource)?;
+    resource.name.as_ref().map_err(|why| invalid(why))?;
+    let mut loggers = loggers::lock().ok_or_else(|| invalid("This process has no loggers."))?;
+    let levels = resource.changes.iter().map(|change| new_level(&loggers, change));
+    let levels: Vec<_> = levels.collect::<Result<_, _>>()?;
+    if validate_only {
+        return Ok(());
+    }
+    for ((logger, _, value), level) in resource.changes.iter().zip(levels) {
+        let level_name = level.and(value.as_deref()).unwrap_or("inherited");
+        tracing::warn!(logger, new_level = level_name, "a client changes the level of a logger");
+        loggers.set(logger, level);
+    }
+    Ok(())
+}
+
+/// The level that a change gives its logger. `None` takes the logger's own level away.
+fn new_level(
+    loggers: &Loggers,
+    (name, op, value): &Change,
+) -> Result<Option<LevelFilter>, MetadataError> {
+    let refuse = |code, text: &str| Err((code, text.to_string()));
+    match op {
+        Op::Append | Op::Subtract | Op::Unknown(_) => {
+            refuse(ErrorCode::InvalidRequest, "A logger's level can only be set or deleted.")
+        }
+        _ if !loggers.contains(name) => refuse(
+            ErrorCode::InvalidConfig,
+            "There is no logger of this name. Describe this broker's loggers to see their names.",
+        ),
+        Op::Delete if name == ROOT => {
+            refuse(ErrorCode::InvalidRequest, "The level of the root logger cannot be deleted.")
+        }
+        Op::Delete => Ok(None),
+        Op::Set => match LEVELS.iter().find(|(level, _)| Some(*level) == value.as_deref()) {
+            Some((_, level)) => Ok(Some(*level)),
+            None => {
+                let levels = LEVELS.map(|(level, _)| level).join(", ");
+                refuse(ErrorCode::InvalidConfig, &format!("A level must be one of {levels}."))
+            }
+        },
+    }
+}

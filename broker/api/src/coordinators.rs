@@ -1,0 +1,178 @@
+//! Helpers shared by the APIs that a coordinator answers.
+
+use std::collections::{HashMap, HashSet};
+
+use ringlog_coordinators::group::Client;
+use ringlog_coordinators::{Answer, CoordinatorRequest, Ticket, group, txn};
+use ringlog_metadata::access::Operation;
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_wire::error::ErrorCode;
+use ringlog_wire::message::Message;
+
+use super::{Outcome, Request, View};
+use crate::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
+
+/// The most group ids or transactional ids in a request that is not cut into pieces.
+pub const IDS_MAX: usize = 10_000;
+/// How often one request may name an id whose answer can be large. Further mentions get
+/// UNKNOWN_SERVER_ERROR, so that a small group cannot fill a large response.
+const MENTIONS_MAX: usize = 10;
+/// The estimated bytes of memory that an offset commit holds per byte of its request, until it is
+/// answered. The request is kept twice (for the coordinator and for an error response), and a
+/// decoded partition is larger than its wire form.
+const OFFSETS_HELD: usize = 6;
+
+/// Removes duplicate ids, keeping each first occurrence. Kafka answers duplicates twice, but
+/// removing them here keeps a response from growing beyond the state that it describes.
+pub(crate) fn each_once(mut ids: Vec<String>) -> Vec<String> {
+    let mut seen = HashSet::new();
+    ids.retain(|id| seen.insert(id.clone()));
+    ids
+}
+
+/// Gives every topic of a request the same error.
+pub(crate) fn with_code<T>(topics: Vec<T>, code: ErrorCode) -> Vec<(T, ErrorCode)> {
+    topics.into_iter().map(|topic| (topic, code)).collect()
+}
+
+/// The answers of all coordinators that can list their groups or transactions.
+///
+/// A partition that has moved away, or whose log has failed, is left out, so that it does not hide
+/// the others.
+///
+/// # Errors
+/// COORDINATOR_LOAD_IN_PROGRESS, after which the client asks again and gets a complete list.
+pub(crate) fn available(answers: CoordinatorAnswers) -> Result<Vec<Answer>, ErrorCode> {
+    let is_absent = |answer: &Result<_, _>| {
+        matches!(answer, Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
+    };
+    answers.into_iter().filter(|answer| !is_absent(answer)).collect()
+}
+
+impl Request<'_> {
+    /// Sends a request to the coordinator of each id, and replies with the response that `respond`
+    /// builds from the results. An id on which the client lacks `operation` gets that error.
+    pub fn call_coordinators<R: Message>(
+        &self,
+        view: &View<'_>,
+        (operation, kind): (Operation, Kind),
+        subrequests: impl IntoIterator<Item = (impl AsRef<str>, CoordinatorRequest)>,
+        weight: Weight,
+        respond: impl FnOnce(&View<'_>, CoordinatorAnswers) -> R + 'static,
+    ) -> Outcome {
+        let mut mentions = HashMap::<String, usize>::new();
+        let mut partition = |id: &str| {
+            let of = view.coordinator_of(operation, kind, id)?;
+            let is_excess = weight == Weight::LargeAnswers
+                && *mentions.entry(id.into()).and_modify(|it| *it += 1).or_insert(1) > MENTIONS_MAX;
+            if is_excess { Err(ErrorCode::UnknownServerError) } else { Ok(of) }
+        };
+        let subrequests = subrequests
+            .into_iter()
+            .map(|(id, subrequest)| (partition(id.as_ref()), subrequest))
+            .collect();
+        let respond = self.respond_in(view, respond);
+        Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
+    }
+
+    /// Sends a request to every coordinator of this kind whose partition this broker leads.
+    /// `respond` must leave out what the client may not describe.
+    pub fn call_each_coordinator<R: Message>(
+        &self,
+        view: &View<'_>,
+        kind: Kind,
+        subrequest: impl Fn() -> CoordinatorRequest,
+        respond: impl FnOnce(&View<'_>, CoordinatorAnswers) -> R + 'static,
+    ) -> Outcome {
+        let here = view.own_coordinators(kind).into_iter();
+        let subrequests = here.map(|of| (Ok(of), subrequest())).collect();
+        let respond = self.respond_in(view, respond);
+        let weight = Weight::Listing(self.body.len());
+        Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
+    }
+
+    /// Sends a request to the coordinator of group `id`, and replies with the response that
+    /// `respond` builds from the result.
+    pub fn call_group<R: Message>(
+        &self,
+        view: &View<'_>,
+        operation: Operation,
+        id: &str,
+        event: impl FnOnce(Ticket) -> group::Event + Send + 'static,
+        respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + 'static,
+    ) -> Outcome {
+        let subrequests = [(id, CoordinatorRequest::Group(Box::new(event)))];
+        self.call_coordinators(
+            view,
+            (operation, Kind::Groups),
+            subrequests,
+            Weight::Light,
+            |_, mut answers| respond(answers.remove(0).map(Answer::into_group)),
+        )
+    }
+
+    /// Like [`Request::call_group`], for a commit: its memory is counted while it waits.
+    pub fn commit_offsets<R: Message>(
+        &self,
+        view: &View<'_>,
+        id: &str,
+        event: impl FnOnce(Ticket) -> group::Event + Send + 'static,
+        respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + 'static,
+    ) -> Outcome {
+        let weight = Weight::Commit(OFFSETS_HELD * self.body.len());
+        let subrequests = [(id, CoordinatorRequest::Group(Box::new(event)))];
+        self.call_coordinators(
+            view,
+            (Operation::Read, Kind::Groups),
+            subrequests,
+            weight,
+            |_, mut answers| respond(answers.remove(0).map(Answer::into_group)),
+        )
+    }
+
+    /// Like [`Request::call_group`], for a transactional id, on which the client needs Write.
+    pub fn call_transaction<R: Message>(
+        &self,
+        view: &View<'_>,
+        id: &str,
+        event: impl FnOnce(Ticket) -> txn::Event + Send + 'static,
+        respond: impl FnOnce(Result<txn::Response, ErrorCode>) -> R + 'static,
+    ) -> Outcome {
+        let subrequests = [(id, CoordinatorRequest::Transaction(Box::new(event)))];
+        self.call_coordinators(
+            view,
+            (Operation::Write, Kind::Transactions),
+            subrequests,
+            Weight::Light,
+            |_, mut answers| respond(answers.remove(0).map(Answer::into_transaction)),
+        )
+    }
+
+    /// Who sent the request, as groups remember it; the host is written as Java writes it.
+    pub fn client(&self, view: &View<'_>) -> Client {
+        let id = self.client_id.unwrap_or_default().into();
+        let host = format!("/{}", self.peer);
+        Client { id, host, rights: view.guard.kept() }
+    }
+
+    /// Like [`Request::respond`], for a response that depends on the client's rights.
+    pub(crate) fn respond_in<A: 'static, R: Message>(
+        &self,
+        view: &View<'_>,
+        respond: impl FnOnce(&View<'_>, A) -> R + 'static,
+    ) -> Respond<A> {
+        let to = self.reply_to();
+        Box::new(view.later(self, move |view, answers| to.answer(&respond(view, answers))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_named_often_is_asked_for_once() {
+        let ids = |ids: &[&str]| ids.iter().map(|&id| id.to_owned()).collect::<Vec<_>>();
+        assert_eq!(each_once(ids(&["b", "a", "b", "", "a", "b"])), ids(&["b", "a", ""]));
+    }
+}

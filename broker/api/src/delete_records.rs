@@ -1,0 +1,65 @@
+//! DeleteRecords · key 21 · v0–2.  v2: flexible.
+//!
+//! The log start offset moves at once (rule 64 of `wire/PROTOCOL.md`), and is returned when it is
+//! in `log-start-offset-checkpoint`, so that no crash undoes it. If that file cannot be written the
+//! answer is KAFKA_STORAGE_ERROR, though the deletion goes on. Segments entirely below the offset
+//! are deleted right away; Kafka waits for its next retention check. In a cluster the answer also
+//! waits, up to the timeout, until all live followers have deleted.
+
+use ringlog_metadata::access::Operation::Delete;
+use ringlog_metadata::access::Resource;
+use ringlog_metadata::names::is_internal;
+use ringlog_wire::api::delete_records::{
+    DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
+    DeleteRecordsTopicResult,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, View};
+use crate::partitions::{Answer, Answers, PartitionRequest};
+
+/// Deletes the oldest records of partitions.
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: DeleteRecordsRequest) -> Outcome {
+    let mut subrequests = Vec::new();
+    for topic in &body.topics {
+        let world = view.open(Delete, Resource::topic(&topic.name));
+        for partition in &topic.partitions {
+            let subrequest = PartitionRequest::DeleteRecords {
+                before: partition.offset,
+                timeout_ms: body.timeout_ms,
+            };
+            let placed = world.and_then(|it| it.placed(&topic.name, partition.partition_index));
+            subrequests.push(match placed {
+                Ok(_) if is_internal(&topic.name) => Err(ErrorCode::InvalidTopicException),
+                placed => placed.map(|(of, place)| (of, place, subrequest)),
+            });
+        }
+    }
+    request.call_partitions(subrequests, move |answers| response(&body, answers))
+}
+
+fn response(request: &DeleteRecordsRequest, answers: Answers) -> DeleteRecordsResponse {
+    let mut answers = answers.into_iter();
+    let topics = request.topics.iter().map(|topic| DeleteRecordsTopicResult {
+        name: topic.name.clone(),
+        partitions: topic
+            .partitions
+            .iter()
+            .zip(answers.by_ref())
+            .map(|(asked, answer)| low_watermark(asked.partition_index, answer))
+            .collect(),
+    });
+    DeleteRecordsResponse { throttle_time_ms: 0, topics: topics.collect() }
+}
+
+fn low_watermark(
+    partition_index: i32,
+    answer: Result<Answer, ErrorCode>,
+) -> DeleteRecordsPartitionResult {
+    let (low_watermark, error_code) = match answer {
+        Ok(Answer::LowWatermark(low)) => (low, ErrorCode::None),
+        Ok(_) => panic!("a deletion is answered with a low watermark"),
+        Err(code) => (-1, code),
+    };
+    DeleteRecordsPartitionResult { partition_index, low_watermark, error_code }
+}

@@ -1,0 +1,234 @@
+//! DescribeConfigs · key 32 · v1–4.  v1: sources and synonyms.  v3: types and documentation.
+//!
+//! Any shard answers, from its image and the configuration. So does a controller, for itself
+//! (KIP-919). Broker loggers are those of [`ringlog_metrics::loggers`]. There are no client metrics
+//! subscriptions, so these have no settings.
+
+use std::collections::{BTreeMap, HashSet};
+
+use ringlog_controller::decisions::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
+use ringlog_metadata::access::Operation::DescribeConfigs;
+use ringlog_metadata::describe::{Entry, Wanted};
+use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use ringlog_metadata::names;
+use ringlog_metadata::topic_config::{ConfigSources, Source};
+use ringlog_shard::buf::Slice;
+use ringlog_wire::api::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
+    DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use ringlog_wire::codec::Writer;
+use ringlog_wire::error::ErrorCode;
+use ringlog_wire::message::{Form, Message, Wire};
+
+use super::{Outcome, Reply, Request, View, World, screens, topology};
+use crate::controller::{Answer, Call, Handled};
+use crate::guard::message_of;
+use crate::pieces::DESCRIBED_RESOURCES_MAX;
+
+/// The bytes of a response after which further resources get an error. Only very long values reach
+/// it, because a broker cuts a request for many resources into [pieces](crate::pieces).
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// `ConfigSource` of a broker logger's level.
+const SOURCE_LOGGER: i8 = 6;
+
+type ResourceError = (ErrorCode, String);
+/// The broker's static settings, computed on first use.
+type Statics = Option<BTreeMap<String, String>>;
+
+/// Answers a DescribeConfigs request.
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeConfigsRequest) -> Outcome {
+    let mut statics = None;
+    Outcome::Reply(reply(request, &body, |resource| describe(view, resource, &mut statics)))
+}
+
+/// Answers a DescribeConfigs request on a controller's listener. The quorum runs on the same
+/// thread, so only the first [`DESCRIBED_RESOURCES_MAX`] resources are described.
+pub fn handle_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    let body = DescribeConfigsRequest::read(request.version, request.body)?;
+    let guard = call.policy.guard(request);
+    let mut allowed = 0..DESCRIBED_RESOURCES_MAX;
+    let describe = |resource: &DescribeConfigsResource| {
+        let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
+        match guard.check(DescribeConfigs, guarded) {
+            Err(code) => Err((code, message_of(code).into())),
+            Ok(()) if allowed.next().is_some() => entries_of(call.node.config_sources(), resource),
+            Ok(()) => Err((ErrorCode::InvalidRequest, "Ask a broker for so many.".into())),
+        }
+    };
+    Ok(Answer::Now(reply(request, &body, describe).bytes))
+}
+
+/// Encodes each result at once, because it takes far less memory that way.
+fn reply(
+    request: &Request<'_>,
+    body: &DescribeConfigsRequest,
+    mut describe: impl FnMut(&DescribeConfigsResource) -> Result<Vec<Entry>, ResourceError>,
+) -> Reply<Slice> {
+    // Describe a duplicate resource only once, as Metadata does with topics.
+    let mut seen = HashSet::new();
+    let asked = body.resources.iter().filter(|resource| {
+        seen.insert((resource.resource_type, &resource.resource_name, &resource.configuration_keys))
+    });
+    let asked: Vec<_> = asked.collect();
+    let flexible = request.api.is_flexible(request.version);
+    let form = Form { version: request.version, flexible, nullable: false };
+    let mut errors = Vec::new();
+    let bytes = request.reply_to().frame(|out| {
+        out.put_i32(0);
+        out.put_count(flexible, Some(asked.len()));
+        for resource in asked {
+            let entries = match out.len() {
+                ..ANSWER_BYTES_MAX => describe(resource),
+                _ => Err((ErrorCode::InvalidRequest, "Ask for fewer resources.".into())),
+            };
+            let result = result_of(body, resource, entries);
+            result.visit_errors(&mut |code| errors.push(code));
+            Wire::encode(&result, form, out);
+        }
+        if flexible {
+            out.put_uvarint(0);
+        }
+    });
+    Reply { errors, ..Reply::from(bytes) }
+}
+
+fn describe(
+    view: &View<'_>,
+    resource: &DescribeConfigsResource,
+    statics: &mut Statics,
+) -> Result<Vec<Entry>, ResourceError> {
+    let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
+    let world =
+        view.open(DescribeConfigs, guarded).map_err(|code| (code, message_of(code).into()))?;
+    let mut sources = world.config_sources();
+    if resource.resource_type == RESOURCE_BROKER && !resource.resource_name.is_empty() {
+        sources.statics = statics.get_or_insert_with(|| statics_of(world));
+    }
+    entries_of(sources, resource)
+}
+
+/// All that the broker tells about the settings with which it was started.
+fn statics_of(world: &World) -> BTreeMap<String, String> {
+    // A broker that joins after the last Apache broker has left learns from this one.
+    let mut statics = topology::statics(&world.config);
+    let learned = world.holds.unresolved(world.config_sources());
+    statics.extend(learned.map(|(_, it)| (it.name.to_string(), it.value.clone())));
+    statics
+}
+
+fn result_of(
+    body: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+    entries: Result<Vec<Entry>, ResourceError>,
+) -> DescribeConfigsResult {
+    let (error_code, error_message, configs) = match entries {
+        Ok(entries) => (ErrorCode::None, String::new(), entries),
+        Err((code, text)) => (code, text, Vec::new()),
+    };
+    DescribeConfigsResult {
+        error_code,
+        error_message: Some(error_message),
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        configs: configs.into_iter().map(|entry| told(body, resource, entry)).collect(),
+    }
+}
+
+fn entries_of(
+    sources: ConfigSources<'_>,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<Entry>, ResourceError> {
+    let name = resource.resource_name.as_str();
+    let wanted = Wanted::new(resource.configuration_keys.as_deref());
+    let invalid = |text: String| (ErrorCode::InvalidRequest, text);
+    match resource.resource_type {
+        RESOURCE_TOPIC => {
+            names::check_topic_name(name)
+                .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
+            if sources.image.topic_named(name).is_none() {
+                return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
+            }
+            Ok(sources.describe_topic(name, &wanted))
+        }
+        RESOURCE_BROKER if name.is_empty() => Ok(sources.describe_brokers(&wanted)),
+        RESOURCE_BROKER => {
+            let own = sources.node_id;
+            check_broker_id(own, name, |id| {
+                format!("Unexpected broker id, expected {own} or empty string, but received {id}")
+            })
+            .map_err(invalid)?;
+            Ok(sources.describe_broker(&wanted))
+        }
+        RESOURCE_BROKER_LOGGER if name.is_empty() => {
+            Err(invalid("Broker id must not be empty".into()))
+        }
+        RESOURCE_BROKER_LOGGER => {
+            let own = sources.node_id;
+            check_broker_id(own, name, |id| {
+                format!("Unexpected broker id, expected {own} but received {id}")
+            })
+            .map_err(invalid)?;
+            let loggers = ringlog_metrics::loggers::lock();
+            let all = loggers.iter().flat_map(|loggers| loggers.all());
+            Ok(all.filter(|(name, _)| wanted.has(name)).map(logger).collect())
+        }
+        RESOURCE_CLIENT_METRICS if name.is_empty() => {
+            Err(invalid("Client metrics subscription name must not be empty".into()))
+        }
+        RESOURCE_GROUP if name.is_empty() => Err(invalid("Group name must not be empty".into())),
+        RESOURCE_GROUP => Ok(sources.describe_group(name, &wanted)),
+        RESOURCE_CLIENT_METRICS => Ok(Vec::new()),
+        kind => Err(invalid(format!("Unknown resource type {kind}"))),
+    }
+}
+
+/// Checks that `name` is this broker's id; the error is for the user.
+fn check_broker_id(own: i32, name: &str, unexpected: impl Fn(i32) -> String) -> Result<(), String> {
+    let not_a_number = || format!("Broker id must be an integer, but it is: {name}");
+    let id = name.parse::<i32>().map_err(|_| not_a_number())?;
+    if id == own { Ok(()) } else { Err(unexpected(id)) }
+}
+
+fn told(
+    body: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+    entry: Entry,
+) -> DescribeConfigsResourceResult {
+    let synonyms = entry.synonyms.into_iter().map(|synonym| DescribeConfigsSynonym {
+        name: synonym.name,
+        value: synonym.value,
+        source: synonym.source as i8,
+    });
+    DescribeConfigsResourceResult {
+        name: entry.name,
+        value: entry.value,
+        read_only: entry.read_only,
+        config_source: match resource.resource_type {
+            RESOURCE_BROKER_LOGGER => SOURCE_LOGGER,
+            _ => entry.source as i8,
+        },
+        is_sensitive: entry.is_sensitive,
+        synonyms: if body.include_synonyms { synonyms.collect() } else { Vec::new() },
+        config_type: entry.config_type,
+        documentation: if body.include_documentation {
+            Some(entry.documentation.unwrap_or_default())
+        } else {
+            None
+        },
+    }
+}
+
+/// A logger and its level, as a setting.
+fn logger((name, level): (&str, &str)) -> Entry {
+    Entry {
+        name: name.into(),
+        value: Some(level.into()),
+        read_only: false,
+        source: Source::Static,
+        is_sensitive: false,
+        synonyms: Vec::new(),
+        config_type: 0,
+        documentation: None,
+    }
+}

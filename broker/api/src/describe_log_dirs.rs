@@ -1,0 +1,149 @@
+//! DescribeLogDirs · key 35 · v1–5.  v2: flexible.  v3: a top-level error code.  v4: the volume's
+//! size.  v5: cordoned directories.
+//!
+//! A partition's size counts its batches, not preallocated space. The size of a volume is at most a
+//! second old. As in Kafka, partitions without a replica here are left out without an error, and so
+//! is the metadata log. A replica that is being moved appears in both of its directories.
+//!
+//! A request with an empty list of topics asks about the broker itself. Its response also has the
+//! problems and warnings of `/health`, for `ringlog cluster status` and the console.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringlog_dirs::log_dirs::{LogDir, LogDirs};
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::cluster::directories::is_cordoned;
+use ringlog_metrics::status::Findings;
+use ringlog_partition::replica::TopicName;
+use ringlog_wire::api::describe_log_dirs::{
+    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeLogDirsResult, DescribeLogDirsTopic, Fitness,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, PARTITIONS_MAX, Request, World};
+use crate::outcome::PartitionCall;
+use crate::partitions::{Answer, Answers, PartitionRequest};
+
+/// A requested partition: its topic and its index.
+type NamedPartition = (Arc<TopicName>, i32);
+
+/// Answers a DescribeLogDirs request.
+pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest) -> Outcome {
+    let asked: Vec<NamedPartition> = match &body.topics {
+        Some(topics)
+            if topics.iter().map(|t| t.partitions.len()).sum::<usize>() > PARTITIONS_MAX =>
+        {
+            return Outcome::too_many_partitions(request.api);
+        }
+        Some(topics) => {
+            // Unknown topics are left out of the response, so their names need not be kept.
+            let here = topics.iter().filter_map(|asked| {
+                Some((&world.topics.named(&asked.topic)?.name, &asked.partitions))
+            });
+            let all = here.flat_map(|(name, indexes)| {
+                indexes.iter().map(move |index| (Arc::clone(name), *index))
+            });
+            all.collect()
+        }
+        None => {
+            let topics = world.topics.ids().filter_map(|id| world.topics.with_id(id));
+            let all = topics.flat_map(|topic| {
+                let indexes = 0..topic.places.len() as i32;
+                indexes.map(|index| (Arc::clone(&topic.name), index))
+            });
+            all.collect()
+        }
+    };
+    let subrequests = asked.iter().map(|(name, index)| {
+        world.placed(&name.name, *index).map(|(of, place)| (of, place, PartitionRequest::Size))
+    });
+    let subrequests: Vec<_> = subrequests.collect();
+    let dirs = Arc::clone(&world.dirs);
+    let fitness = world.offline.fitness() as i8;
+    let has_failed = fitness == Fitness::Failed as i8;
+    let sources = world.config_sources();
+    let cordons: Vec<_> = dirs.open.iter().map(|dir| is_cordoned(sources, &dir.path)).collect();
+    let describe = move |answers| {
+        let topics = topics_by_dir(&dirs, asked, answers);
+        let open = dirs.open.iter().zip(topics).zip(cordons);
+        let open = open.map(|((dir, topics), is_cordoned)| {
+            if dir.is_down() || has_failed {
+                offline(&dir.path)
+            } else {
+                online(dir, topics, is_cordoned)
+            }
+        });
+        let results = open.chain(dirs.absent.iter().map(|dir| offline(&dir.path))).collect();
+        let unfit_dirs = dirs.open.iter().filter(|it| !it.is_fit()).map(|it| it.id).collect();
+        DescribeLogDirsResponse { results, fitness, unfit_dirs, ..Default::default() }
+    };
+    if body.topics.is_some_and(|topics| topics.is_empty()) {
+        return Outcome::Diagnose(request.respond(move |Findings { problems, warnings }| {
+            DescribeLogDirsResponse { problems, warnings, ..describe(Answers::new()) }
+        }));
+    }
+    Outcome::CallPartitions(PartitionCall { subrequests, respond: request.respond(describe) })
+}
+
+/// The replicas of one directory, by their topics and indexes.
+type Topics = BTreeMap<Box<str>, BTreeMap<i32, DescribeLogDirsPartition>>;
+
+fn signed(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
+fn topics_by_dir(dirs: &LogDirs, asked: Vec<NamedPartition>, answers: Answers) -> Vec<Topics> {
+    let mut by_dir = vec![Topics::new(); dirs.open.len()];
+    let homes = dirs.homes();
+    for ((name, partition_index), answer) in asked.into_iter().zip(answers) {
+        let home = homes.get(TopicPartition { topic: name.id, index: partition_index });
+        let (Ok(Answer::Size(extent)), Some(home)) = (answer, home) else { continue };
+        let mut add = |dir: usize, bytes, offset_lag| {
+            let partition_size = signed(bytes);
+            let is_future_key = dir != home.dir;
+            let partition = DescribeLogDirsPartition {
+                partition_index,
+                partition_size,
+                offset_lag,
+                is_future_key,
+            };
+            match by_dir[dir].get_mut(&name.name) {
+                Some(partitions) => _ = partitions.insert(partition_index, partition),
+                None => {
+                    _ = by_dir[dir].insert(name.name.clone(), [(partition_index, partition)].into())
+                }
+            }
+        };
+        add(home.dir, extent.bytes, 0);
+        if home.wanted != home.dir {
+            let copy = home.future.filter(|it| it.dir == home.wanted).unwrap_or_default();
+            add(home.wanted, copy.bytes, extent.end_offset.saturating_sub(copy.end_offset).max(0));
+        }
+    }
+    by_dir
+}
+
+fn online(dir: &LogDir, topics: Topics, is_cordoned: bool) -> DescribeLogDirsResult {
+    let topics = topics.into_iter().map(|(name, partitions)| DescribeLogDirsTopic {
+        name: name.into(),
+        partitions: partitions.into_values().collect(),
+    });
+    let space = dir.space.figures();
+    let if_known = |bytes| if space.total_bytes == 0 { -1 } else { signed(bytes) };
+    DescribeLogDirsResult {
+        error_code: ErrorCode::None,
+        log_dir: dir.path.clone(),
+        topics: topics.collect(),
+        total_bytes: if_known(space.total_bytes),
+        usable_bytes: if_known(space.free_bytes),
+        is_cordoned,
+    }
+}
+
+fn offline(path: &str) -> DescribeLogDirsResult {
+    let error_code = ErrorCode::KafkaStorageError;
+    let log_dir = path.into();
+    DescribeLogDirsResult { error_code, log_dir, ..Default::default() }
+}

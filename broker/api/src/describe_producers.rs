@@ -1,0 +1,55 @@
+//! DescribeProducers · key 61 · v0.
+//!
+//! Lists a partition's idempotent producers (rule 43 of `wire/PROTOCOL.md`). Each shard reports a
+//! bounded number per request (`data/partition_calls.rs`); further partitions get
+//! UNKNOWN_SERVER_ERROR and must be queried separately.
+
+use ringlog_metadata::access::Operation::Read;
+use ringlog_metadata::access::Resource;
+use ringlog_metadata::names::check_topic_name;
+use ringlog_wire::api::describe_producers::{
+    DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, View};
+use crate::partitions::{Answer, Answers, PartitionRequest};
+
+/// Answers a DescribeProducers request.
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeProducersRequest) -> Outcome {
+    let mut subrequests = Vec::new();
+    for topic in &body.topics {
+        let world = match check_topic_name(&topic.name) {
+            Ok(()) => view.open(Read, Resource::topic(&topic.name)),
+            Err(_) => Err(ErrorCode::InvalidTopicException),
+        };
+        for index in &topic.partition_indexes {
+            let placed = world.and_then(|it| it.placed(&topic.name, *index));
+            subrequests.push(placed.map(|(of, place)| (of, place, PartitionRequest::Producers)));
+        }
+    }
+    request.call_partitions(subrequests, move |answers| response(&body, answers))
+}
+
+fn response(request: &DescribeProducersRequest, answers: Answers) -> DescribeProducersResponse {
+    let mut answers = answers.into_iter();
+    let topics = request.topics.iter().map(|topic| TopicResponse {
+        name: topic.name.clone(),
+        partitions: topic
+            .partition_indexes
+            .iter()
+            .zip(answers.by_ref())
+            .map(|(index, answer)| producers(*index, answer))
+            .collect(),
+    });
+    DescribeProducersResponse { throttle_time_ms: 0, topics: topics.collect() }
+}
+
+fn producers(partition_index: i32, answer: Result<Answer, ErrorCode>) -> PartitionResponse {
+    let none = PartitionResponse { partition_index, ..PartitionResponse::default() };
+    match answer {
+        Ok(Answer::Producers(found)) => PartitionResponse { active_producers: found, ..none },
+        Ok(_) => panic!("a question for producers is answered with them"),
+        Err(error_code) => PartitionResponse { error_code, ..none },
+    }
+}

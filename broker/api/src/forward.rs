@@ -1,0 +1,284 @@
+//! The requests that a broker forwards to the active controller (KIP-590). A single node forwards
+//! them to its own controller.
+
+pub(crate) mod refusals;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ringlog_coordinators::group::streams::TopicCreation;
+use ringlog_metadata::access::Principal;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::api::Api;
+use ringlog_wire::api::create_topics::{
+    self, CreatableTopic, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+};
+use ringlog_wire::api::envelope::EnvelopeRequest;
+use ringlog_wire::codec::Writer;
+use ringlog_wire::header::{self, RequestHeader};
+use ringlog_wire::message::Message;
+use ringlog_wire::{ErrorCode, frame};
+
+use self::refusals::Forwardable;
+use super::{ELEMENTS_MAX, Outcome, Reply, Request, World};
+pub use crate::outcome::Failure;
+use crate::outcome::Wrapped;
+
+/// The shortest wait for the controller, whatever the request's timeout is. It covers an election.
+const WAIT_MIN: Duration = Duration::from_secs(5);
+/// The longest wait. The error has to arrive before clients give up, which is after 30 s by default
+/// (`request.timeout.ms`).
+const WAIT_MAX: Duration = Duration::from_secs(25);
+
+/// The largest request that a controller receives in an envelope. [`crate::cost`] has lower limits.
+pub const REQUEST_BYTES_MAX: usize = 15 << 20;
+
+/// The version in which a broker asks for topics on behalf of a client. Every KRaft controller
+/// serves it.
+pub const CREATE_TOPICS_VERSION: i16 = 7;
+
+/// Forwards a request as it is, and passes the controller's response on.
+pub fn handle(request: &Request<'_>) -> Outcome {
+    let Forwardable { timeout_ms, errors, .. } = match decode(request) {
+        Ok(forwardable) => forwardable,
+        Err(why) => return Outcome::Close(why),
+    };
+    let to = request.reply_to();
+    let timeout_ms = timeout_ms.and_then(|ms| u64::try_from(ms).ok());
+    let wait =
+        timeout_ms.map_or(WAIT_MAX, |ms| Duration::from_millis(ms).clamp(WAIT_MIN, WAIT_MAX));
+    let after = move |_: &World, envelope: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
+        match result.map_err(explain) {
+            Ok(response) => {
+                let parsed = header::parse_response(to.api, to.version, &response);
+                let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
+                Outcome::Reply(Reply { errors, ..framed(&response) })
+            }
+            // On a new connection the client asks for the API versions again.
+            Err((code @ ErrorCode::UnsupportedVersion, _)) => {
+                Outcome::Close(format!("{} cannot be forwarded: {code}", to.api.name))
+            }
+            Err((code, message)) => {
+                let parsed = RequestHeader::parse(to.api, &envelope.request_data);
+                let (_, body) = parsed.expect("this broker has encoded the header");
+                let decoded = Forwardable::decode(to.api, to.version, body);
+                let refuse = decoded.expect("it was decoded before").refuse;
+                Outcome::Reply(refuse(to, code, Some(message)))
+            }
+        }
+    };
+    Outcome::Forward(Box::new(Wrapped { wait, ..wrap(request) }), Box::new(after))
+}
+
+/// Sends the controller `body` on behalf of the client of `request`. `respond` builds the client's
+/// reply from the controller's response, or from the error that explains why there is none.
+pub fn call<R: Message>(
+    request: &Request<'_>,
+    (api, version): (&'static Api, i16),
+    body: &impl Message,
+    respond: impl FnOnce(&World, Result<R, (ErrorCode, String)>) -> Reply<Slice> + 'static,
+) -> Outcome {
+    let mut bytes = Vec::new();
+    body.write(version, &mut bytes);
+    let mut wrapped = wrap(&Request { api, version, body: &bytes, ..*request });
+    wrapped.bytes += request.body.len();
+    let after = move |world: &World, _: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
+        Outcome::Reply(respond(world, decoded((api, version), result)))
+    };
+    Outcome::Forward(Box::new(wrapped), Box::new(after))
+}
+
+/// Whose rights the controller checks when a topic is created on its first use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Creator {
+    /// The client has named the topic.
+    Client,
+    /// The broker needs the topic for its coordinators.
+    Broker,
+}
+
+/// Has topics created on their first use, and then replies with the response that `respond` builds.
+/// It gets the controller's results, or none if the controller has not answered. The client then
+/// retries until the topics exist, as with Kafka.
+pub fn create_on_first_use<R: Message>(
+    request: &Request<'_>,
+    creator: Creator,
+    topics: Vec<CreatableTopic>,
+    respond: impl FnOnce(&World, Vec<CreatableTopicResult>) -> R + 'static,
+) -> Outcome {
+    let to = request.reply_to();
+    let create = CreateTopicsRequest { topics, ..Default::default() };
+    let api = (&create_topics::API, CREATE_TOPICS_VERSION);
+    let mut outcome = call(request, api, &create, move |world, result| {
+        let created = result.map(|it: CreateTopicsResponse| it.topics).unwrap_or_default();
+        to.answer(&respond(world, created))
+    });
+    if let Outcome::Forward(wrapped, _) = &mut outcome {
+        wrapped.is_optional = true;
+        wrapped.own = (creator == Creator::Broker).then_some(create);
+    }
+    outcome
+}
+
+/// The request that creates a streams group's internal topics as if its member had sent it.
+pub fn for_streams_group(creation: TopicCreation) -> Wrapped {
+    let TopicCreation { subject, client_id, topics, .. } = creation;
+    let api = &create_topics::API;
+    let version = CREATE_TOPICS_VERSION;
+    let mut body = Vec::new();
+    CreateTopicsRequest { topics, ..Default::default() }.write(version, &mut body);
+    let client_id = Some(client_id.as_str());
+    let header = RequestHeader { key: api.key, version, correlation_id: 0, client_id };
+    wrap_parts((api, header), &body, &subject.principal, subject.host)
+}
+
+/// The request with which the broker creates a topic for its own use, with its own rights.
+pub fn for_broker(topic: CreatableTopic) -> Wrapped {
+    Wrapped {
+        envelope: Default::default(),
+        principal: Principal::ANONYMOUS,
+        wait: WAIT_MIN,
+        is_optional: false,
+        own: Some(CreateTopicsRequest { topics: vec![topic], ..Default::default() }),
+        check: None,
+        bytes: 0,
+    }
+}
+
+/// The topics that [`for_streams_group`] or [`for_broker`] asked for by these `names` and that do
+/// not exist now, each with the reason.
+pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, Failure>) -> Vec<(String, String)> {
+    match decoded::<CreateTopicsResponse>((&create_topics::API, CREATE_TOPICS_VERSION), result) {
+        Ok(response) => (response.topics.into_iter())
+            .filter(|it| ![ErrorCode::None, ErrorCode::TopicAlreadyExists].contains(&it.error_code))
+            .map(|it| (it.name, it.error_message.unwrap_or_else(|| it.error_code.to_string())))
+            .collect(),
+        Err((_, why)) => names.into_iter().map(|name| (name, why.clone())).collect(),
+    }
+}
+
+/// The controller's response, or the error that explains why there is none.
+fn decoded<R: Message>(
+    (api, version): (&'static Api, i16),
+    result: Result<Vec<u8>, Failure>,
+) -> Result<R, (ErrorCode, String)> {
+    let decode = |response: Vec<u8>| {
+        let (_, body) = header::parse_response(api, version, &response).ok()?;
+        R::read(version, body).ok()
+    };
+    result.and_then(|it| decode(it).ok_or(Failure::NoResponse)).map_err(explain)
+}
+
+/// Wraps a request, with its client's principal and address.
+fn wrap(request: &Request<'_>) -> Wrapped {
+    let &Request { api, version, correlation_id, client_id, .. } = request;
+    let header = RequestHeader { key: api.key, version, correlation_id, client_id };
+    wrap_parts((api, header), request.body, request.principal, request.peer)
+}
+
+fn wrap_parts(
+    (api, header): (&Api, RequestHeader<'_>),
+    body: &[u8],
+    principal: &Principal,
+    peer: IpAddr,
+) -> Wrapped {
+    let mut request_data = Vec::new();
+    header.encode(api.is_flexible(header.version), &mut request_data);
+    request_data.put(body);
+    let client_host_address = match peer {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    };
+    let request_principal = Some(principal.encode());
+    let bytes = request_data.len();
+    let envelope = EnvelopeRequest { request_data, request_principal, client_host_address };
+    // A token does not give its owner a second share of the queue.
+    let principal = Principal { is_token: false, ..principal.clone() };
+    Wrapped {
+        envelope,
+        principal,
+        wait: WAIT_MAX,
+        is_optional: false,
+        check: None,
+        own: None,
+        bytes,
+    }
+}
+
+/// The error that tells a client why its request has no response from the controller.
+fn explain(failure: Failure) -> (ErrorCode, String) {
+    let (code, message) = match failure {
+        Failure::Invalid(why) => return (ErrorCode::InvalidRequest, why),
+        Failure::ControllerFailed => (
+            ErrorCode::KafkaStorageError,
+            "The controller has stopped after an error, so topics and settings cannot change. \
+             Look at the node's log, and restart it.",
+        ),
+        Failure::NoController => (
+            ErrorCode::RequestTimedOut,
+            "The broker cannot reach an active controller, so nothing was changed. Check that a \
+             majority of the controllers is running and that the broker can reach them.",
+        ),
+        Failure::Backlog => (
+            ErrorCode::RequestTimedOut,
+            "Too many other requests wait for the controller, so nothing was changed. Try again.",
+        ),
+        Failure::NoResponse => (
+            ErrorCode::RequestTimedOut,
+            "The controller has not answered in time. The request may still take effect. Check \
+             that a majority of the controllers is running and that the broker can reach them.",
+        ),
+        Failure::Refused(code) => (
+            if code == ErrorCode::UnsupportedVersion {
+                code
+            } else {
+                ErrorCode::UnknownServerError
+            },
+            &*format!("The controller refuses requests that this broker forwards: {code}."),
+        ),
+    };
+    (code, message.into())
+}
+
+/// Checks that a request which brokers forward is well-formed and not too large.
+///
+/// # Errors
+/// Why its connection has to be closed.
+pub fn check_size(request: &Request<'_>) -> Result<(), String> {
+    decode(request).map(drop)
+}
+
+/// The response of a controller that is not the active one to a request that brokers forward.
+///
+/// # Errors
+/// As [`check_size`].
+pub fn not_controller(request: &Request<'_>) -> Result<Vec<u8>, String> {
+    Ok(refusal(request, ErrorCode::NotController, "This node is not the active controller.")?.bytes)
+}
+
+/// The reply in which all that a forwardable request asks for fails.
+///
+/// # Errors
+/// As [`check_size`].
+pub fn refusal(request: &Request<'_>, code: ErrorCode, text: &str) -> Result<Reply<Slice>, String> {
+    Ok((decode(request)?.refuse)(request.reply_to(), code, Some(text.into())))
+}
+
+fn decode(request: &Request<'_>) -> Result<Forwardable, String> {
+    let name = request.api.name;
+    match Forwardable::decode(request.api, request.version, request.body) {
+        Ok(it) if it.elements > ELEMENTS_MAX => {
+            Err(format!("{name} request has more than {ELEMENTS_MAX} elements"))
+        }
+        decoded => decoded.map_err(|error| format!("malformed {name} request: {error}")),
+    }
+}
+
+/// Frames the controller's response, which has its header already.
+fn framed(response: &[u8]) -> Reply<Slice> {
+    let mut out = Vec::with_capacity(frame::SIZE_BYTES + response.len());
+    let start = frame::begin(&mut out);
+    out.put(response);
+    frame::end(&mut out, start, 0);
+    out.into()
+}

@@ -1,0 +1,81 @@
+//! ListGroups · key 16 · v0–5.  v3: flexible.  v4: filtered by state.  v5: filtered by type.
+//!
+//! Lists the groups that this broker coordinates (rule 74 of `wire/PROTOCOL.md`).
+
+use std::sync::Arc;
+
+use ringlog_coordinators::group::{Event, Filters, Response};
+use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::Resource;
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, View};
+use crate::coordinators::available;
+
+/// Answers a ListGroups request.
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListGroupsRequest) -> Outcome {
+    // All coordinators share one copy of the filters, because the filters can be as large as a
+    // request.
+    let filters = Arc::new(Filters::of(&body));
+    let subrequest = move || {
+        let filters = Arc::clone(&filters);
+        CoordinatorRequest::Group(Box::new(move |to| Event::List { to, filters }))
+    };
+    let respond = move |view: &View<'_>, answers: Vec<_>| {
+        let mut response = together(answers);
+        let view = view.lifted_by(Describe).unwrap_or(*view);
+        response.groups.retain(|it| view.guard.allows(Describe, Resource::group(&it.group_id)));
+        response
+    };
+    request.call_each_coordinator(view, Kind::Groups, subrequest, respond)
+}
+
+/// Merges the lists of all coordinators.
+fn together(answers: Vec<Result<Answer, ErrorCode>>) -> ListGroupsResponse {
+    let groups = |answer: Answer| match answer.into_group() {
+        Response::List(list) => list.groups,
+        _ => unreachable!("a coordinator answers what it is asked"),
+    };
+    match available(answers) {
+        Ok(lists) => ListGroupsResponse {
+            groups: lists.into_iter().flat_map(groups).collect(),
+            ..Default::default()
+        },
+        Err(error_code) => ListGroupsResponse { error_code, ..Default::default() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlog_wire::api::list_groups::ListedGroup;
+
+    use super::*;
+
+    fn list(group_id: &str) -> Result<Answer, ErrorCode> {
+        let group = ListedGroup { group_id: group_id.to_owned(), ..Default::default() };
+        let groups = vec![group];
+        Ok(Answer::Group(Response::List(ListGroupsResponse { groups, ..Default::default() })))
+    }
+
+    fn told(answers: Vec<Result<Answer, ErrorCode>>) -> (ErrorCode, Vec<String>) {
+        let told = together(answers);
+        (told.error_code, told.groups.into_iter().map(|group| group.group_id).collect())
+    }
+
+    #[test]
+    fn rule_74_a_log_that_failed_hides_only_its_own_groups() {
+        for code in [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable] {
+            let answers = vec![list("a"), Err(code), list("b")];
+            assert_eq!(told(answers), (ErrorCode::None, vec!["a".to_owned(), "b".to_owned()]));
+        }
+    }
+
+    #[test]
+    fn rule_74_while_one_is_loading_the_client_is_to_ask_again() {
+        let code = ErrorCode::CoordinatorLoadInProgress;
+        assert_eq!(told(vec![list("a"), Err(code), list("b")]), (code, Vec::new()));
+    }
+}

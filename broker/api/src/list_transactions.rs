@@ -1,0 +1,185 @@
+//! ListTransactions · key 66 · v0–2.  v1: by duration.  v2: by a regular expression over the
+//! transactional id (KIP-994, KIP-1152).
+//!
+//! Lists the transactions that this broker coordinates (rule 43 of `wire/PROTOCOL.md`).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use ringlog_coordinators::group::consumer::regex;
+use ringlog_coordinators::txn::settle::Finding;
+use ringlog_coordinators::txn::{Event, Filters, IdFilter, Response};
+use ringlog_coordinators::{Answer, CoordinatorRequest, txn};
+use ringlog_metadata::access::Operation::{ClusterAction, Describe};
+use ringlog_metadata::access::{KeptRights, Resource};
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_wire::api::list_transactions::{
+    ListTransactionsRequest, ListTransactionsResponse, QUESTIONS_MAX,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, View};
+use crate::coordinators::available;
+
+/// The steps of matching that each id has for free. They suffice for a small expression and an id
+/// of 127 bytes, so that ordinary requests work with any number of ids.
+const STEPS_PER_ID: usize = 8 << 10;
+/// The further steps that one request may take. In the worst case, that is about 0.1 seconds.
+const STEPS_PER_REQUEST: usize = 25_000_000;
+
+/// The steps that the coordinators have charged to one request.
+#[derive(Default)]
+struct Budget(AtomicUsize);
+
+impl Budget {
+    /// Charges a match, and returns whether it may run.
+    fn spend(&self, steps: usize) -> bool {
+        self.0.fetch_add(steps.saturating_sub(STEPS_PER_ID), Ordering::Relaxed);
+        !self.is_exceeded()
+    }
+
+    fn is_exceeded(&self) -> bool {
+        self.0.load(Ordering::Relaxed) > STEPS_PER_REQUEST
+    }
+}
+
+/// Answers a ListTransactions request.
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListTransactionsRequest) -> Outcome {
+    if !body.questions.is_empty() {
+        return inquire(view, request, body).unwrap_or_else(|error_code| {
+            let response = ListTransactionsResponse { error_code, ..Default::default() };
+            Outcome::Reply(request.reply_to().answer(&response))
+        });
+    }
+    let to = request.reply_to();
+    let budget = Arc::new(Budget::default());
+    let (filters, unknown) = match filters(body, view.guard.kept(), Arc::clone(&budget)) {
+        Ok((filters, unknown)) => (Arc::new(filters), unknown),
+        Err(error_code) => {
+            let response = ListTransactionsResponse { error_code, ..Default::default() };
+            return Outcome::Reply(to.answer(&response));
+        }
+    };
+    // All coordinators share one copy of the filters, because the filters can be as large as a
+    // request.
+    let subrequest = move || {
+        let filters = Arc::clone(&filters);
+        CoordinatorRequest::Transaction(Box::new(move |to| Event::List { to, filters }))
+    };
+    let respond = move |view: &View<'_>, answers: Vec<_>| {
+        if budget.is_exceeded() {
+            let error_code = ErrorCode::InvalidRegularExpression;
+            return ListTransactionsResponse { error_code, ..Default::default() };
+        }
+        let mut response = together(answers, unknown);
+        let may_see = |id: &str| view.guard.allows(Describe, Resource::transactional_id(id));
+        response.transaction_states.retain(|it| may_see(&it.transactional_id));
+        response
+    };
+    request.call_each_coordinator(view, Kind::Transactions, subrequest, respond)
+}
+
+/// Answers the questions of a partition's leader. Unlike a list, the answer leaves out no
+/// coordinator and no transactional id.
+fn inquire(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: ListTransactionsRequest,
+) -> Result<Outcome, ErrorCode> {
+    view.guard.check(ClusterAction, Resource::CLUSTER)?;
+    let ListTransactionsRequest { questions, coordinators, .. } = body;
+    let count = questions.len();
+    // Each coordinator gets a copy, so the size of the questions is limited too.
+    if count > QUESTIONS_MAX || questions.iter().any(|it| it.topic.len() > u8::MAX.into()) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let own = view.own_coordinators(Kind::Transactions);
+    if !own.iter().map(|it| it.index).eq(coordinators) {
+        return Err(ErrorCode::NotCoordinator);
+    }
+    let subrequest = move || {
+        let questions = questions.clone();
+        CoordinatorRequest::Transaction(Box::new(move |to| Event::Inquire { to, questions }))
+    };
+    let respond = move |_: &View<'_>, answers: Vec<_>| {
+        let greatest = |at| answers.iter().map(|it| Answer::finding(it, at)).max();
+        let findings = (0..count).map(|at| greatest(at).unwrap_or(Finding::NoAnswer) as i8);
+        ListTransactionsResponse { findings: findings.collect(), ..Default::default() }
+    };
+    Ok(request.call_each_coordinator(view, Kind::Transactions, subrequest, respond))
+}
+
+/// Parses the request's filters. Also returns the state names that are unknown.
+fn filters(
+    request: ListTransactionsRequest,
+    rights: Option<Arc<KeptRights>>,
+    budget: Arc<Budget>,
+) -> Result<(Filters, Vec<String>), ErrorCode> {
+    let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
+    let id = pattern.map(|pattern| {
+        let regex = regex::compile(&pattern).map_err(|_| ErrorCode::InvalidRegularExpression)?;
+        Ok(IdFilter(Arc::new(move |id| {
+            // The rights come first, or the time of the match would tell about a hidden id.
+            let resource = Resource::transactional_id(id);
+            rights.as_ref().is_none_or(|it| it.allows(Describe, resource))
+                && budget.spend(regex.steps(id))
+                && regex.is_match(id)
+        })))
+    });
+    let (states, unknown) = txn::states_named(request.state_filters);
+    let filters = Filters {
+        states,
+        producer_ids: request.producer_id_filters.into_iter().collect(),
+        duration_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
+        id: id.transpose()?,
+    };
+    Ok((filters, unknown))
+}
+
+/// Merges the lists of all coordinators, and adds the unknown state filters.
+fn together(
+    answers: Vec<Result<Answer, ErrorCode>>,
+    unknown_state_filters: Vec<String>,
+) -> ListTransactionsResponse {
+    let transactions = |answer: Answer| match answer.into_transaction() {
+        Response::List(list) => list.transaction_states,
+        _ => unreachable!("a coordinator answers what it is asked"),
+    };
+    match available(answers) {
+        Ok(lists) => ListTransactionsResponse {
+            unknown_state_filters,
+            transaction_states: lists.into_iter().flat_map(transactions).collect(),
+            ..Default::default()
+        },
+        Err(error_code) => ListTransactionsResponse { error_code, ..Default::default() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_costly_matches_use_up_the_budget() {
+        let matches = |pattern: &str, id: &str, times: usize| {
+            let transactional_id_pattern = Some(pattern.into());
+            let request =
+                ListTransactionsRequest { transactional_id_pattern, ..Default::default() };
+            let budget = Arc::new(Budget::default());
+            let filter = filters(request, None, Arc::clone(&budget)).unwrap().0.id.unwrap();
+            ((0..times).all(|_| (filter.0)(id)), budget.is_exceeded())
+        };
+        assert_eq!(matches("a.*", &"a".repeat(127), 4000), (true, false));
+        assert_eq!(matches("[ab]*a[ab]{1000}", &"a".repeat(32_000), 1), (false, true));
+    }
+
+    #[test]
+    fn a_partition_that_has_failed_or_moved_does_not_hide_the_others() {
+        let transaction_states = vec![Default::default()];
+        let list = ListTransactionsResponse { transaction_states, ..Default::default() };
+        for code in [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable] {
+            let answers = vec![Err(code), Ok(Answer::Transaction(Response::List(list.clone())))];
+            assert_eq!(together(answers, Vec::new()), list, "{code}");
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! OffsetCommit · key 8 · v2–10
+//!
+//! v3: throttle time.  v5: no retention time any more.  v6: leader epochs.  v7: static members.
+//! v8: flexible.  v9: member epochs of consumer groups (KIP-848).  v10: topic ids.
+//!
+//! Answered when the offsets are durable (rules 70, 73 of `wire/PROTOCOL.md`).
+
+use ringlog_coordinators::group::{Event, Response};
+use ringlog_metadata::access::Operation::Read;
+use ringlog_metadata::access::Resource;
+use ringlog_wire::api::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, View};
+use crate::coordinators::with_code;
+
+/// Answers an OffsetCommit request.
+pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetCommitRequest) -> Outcome {
+    let to = request.reply_to();
+    let version = request.version;
+    if let Err(code) = view.guard.check(Read, Resource::group(&body.group_id)) {
+        return Outcome::Reply(to.answer(&refused(with_code(body.topics, code))));
+    }
+    let forbidden = view.take_refused(Read, &mut body.topics, |it| match version {
+        ..10 => Ok(&it.name),
+        _ => Err(it.topic_id),
+    });
+    if body.topics.is_empty() && !forbidden.is_empty() {
+        return Outcome::Reply(to.answer(&refused(forbidden)));
+    }
+    let id = body.group_id.clone();
+    let unheard = body.topics.clone();
+    let event = move |to| Event::Commit { to, version, request: body };
+    request.commit_offsets(view, &id, event, move |answer| {
+        let mut response = match answer {
+            Ok(Response::Commit(response)) => response,
+            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            Err(code) => refused(with_code(unheard, code)),
+        };
+        response.topics.extend(refused(forbidden).topics);
+        response
+    })
+}
+
+/// A response in which every partition has the error of its topic.
+fn refused(topics: Vec<(OffsetCommitRequestTopic, ErrorCode)>) -> OffsetCommitResponse {
+    let topics = topics.into_iter().map(|(topic, code)| OffsetCommitResponseTopic {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|partition| OffsetCommitResponsePartition {
+                partition_index: partition.partition_index,
+                error_code: code,
+            })
+            .collect(),
+    });
+    OffsetCommitResponse { throttle_time_ms: 0, topics: topics.collect() }
+}

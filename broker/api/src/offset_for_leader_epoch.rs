@@ -1,0 +1,68 @@
+//! OffsetForLeaderEpoch · key 23 · v2–4.  v3: replica id.  v4: flexible.
+//!
+//! Returns the end offset of the largest known epoch at or below the requested one; for the current
+//! epoch that is the log end. If there is none, the result is (-1, -1) without an error (rule 52 of
+//! `wire/PROTOCOL.md`). The current leader epoch is checked first (rule 51). The replica id is
+//! ignored.
+
+use ringlog_metadata::access::Operation::{ClusterAction, Describe};
+use ringlog_metadata::access::Resource;
+use ringlog_wire::api::offset_for_leader_epoch::{
+    EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    OffsetForLeaderTopicResult,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, View};
+use crate::partitions::{Answer, Answers, PartitionRequest};
+
+/// Answers an OffsetForLeaderEpoch request.
+pub fn handle(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: OffsetForLeaderEpochRequest,
+) -> Outcome {
+    let mut subrequests = Vec::new();
+    let view = view.lifted_by(ClusterAction).unwrap_or(*view);
+    for topic in &body.topics {
+        let world = view.open(Describe, Resource::topic(&topic.topic));
+        for partition in &topic.partitions {
+            let subrequest = PartitionRequest::EpochEnd {
+                current_epoch: partition.current_leader_epoch,
+                epoch: partition.leader_epoch,
+            };
+            let placed = world.and_then(|it| it.placed(&topic.topic, partition.partition));
+            subrequests.push(placed.map(|(of, place)| (of, place, subrequest)));
+        }
+    }
+    request.call_partitions(subrequests, move |answers| response(&body, answers))
+}
+
+fn response(
+    request: &OffsetForLeaderEpochRequest,
+    answers: Answers,
+) -> OffsetForLeaderEpochResponse {
+    let mut answers = answers.into_iter();
+    let topics = request.topics.iter().map(|topic| OffsetForLeaderTopicResult {
+        topic: topic.topic.clone(),
+        partitions: topic
+            .partitions
+            .iter()
+            .zip(answers.by_ref())
+            .map(|(asked, answer)| epoch_end(asked.partition, answer))
+            .collect(),
+    });
+    OffsetForLeaderEpochResponse { throttle_time_ms: 0, topics: topics.collect() }
+}
+
+fn epoch_end(partition: i32, answer: Result<Answer, ErrorCode>) -> EpochEndOffset {
+    let none = EpochEndOffset { partition, ..EpochEndOffset::default() };
+    match answer {
+        Ok(Answer::EpochEnd(Some(end))) => {
+            EpochEndOffset { leader_epoch: end.epoch, end_offset: end.end_offset, ..none }
+        }
+        Ok(Answer::EpochEnd(None)) => none,
+        Ok(_) => panic!("a question for an epoch's end is answered with one"),
+        Err(error_code) => EpochEndOffset { error_code, ..none },
+    }
+}

@@ -1,0 +1,191 @@
+//! The result of an API handler: the action that the shard has to take for the request.
+
+use std::time::Duration;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::access::Principal;
+use ringlog_metrics::status::Findings;
+use ringlog_partition::topics::Place;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::Api;
+use ringlog_wire::api::create_topics::CreateTopicsRequest;
+use ringlog_wire::api::envelope::EnvelopeRequest;
+use ringlog_wire::codec::DecodeError;
+use ringlog_wire::message::Message;
+
+use crate::describe_share_group_offsets::ShareOffsetsCall;
+use crate::partitions::{Answers, OffsetFound, OffsetLookup, PartitionRequests};
+use crate::request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, Request};
+use crate::world::World;
+
+/// Builds the reply from the gathered results, using the broker's state at the time when they have
+/// all arrived.
+pub type Respond<A> = Box<dyn FnOnce(&World, A) -> Reply<Slice>>;
+
+/// Each coordinator's response or error, in the order of the requests.
+pub type CoordinatorAnswers = Vec<Result<ringlog_coordinators::Answer, ErrorCode>>;
+
+/// A check that may block, and so runs on a helper thread. Its error is a message for the user.
+pub type Check = Box<dyn FnOnce() -> Result<(), String> + Send>;
+
+/// The result of a handler.
+pub enum Outcome {
+    /// Send this reply.
+    Reply(Reply<Slice>),
+    /// Close the connection, and log this reason.
+    Close(String),
+    /// Send requests to coordinators.
+    CallCoordinators(CoordinatorCall),
+    /// Send requests to partitions, on whichever shards own them.
+    CallPartitions(PartitionCall),
+    /// Look up offsets in partitions, which may take reads from the disk.
+    FindOffsets(Vec<(OffsetLookup, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
+    /// Read the offsets and the lag of share groups.
+    ReadShareOffsets(ShareOffsetsCall),
+    /// Send a request to the active controller.
+    Forward(Box<Wrapped>, AfterForward),
+    /// Find out what `/health` says, which needs all shards.
+    Diagnose(Respond<Findings>),
+    /// Take an unused producer id.
+    TakeProducerId(Respond<Result<i64, ErrorCode>>),
+}
+
+/// Requests to coordinators, with the function that builds the client's reply.
+pub struct CoordinatorCall {
+    /// The requests. Each has its coordinator's partition, or the error from looking that partition
+    /// up.
+    pub subrequests:
+        Vec<(Result<TopicPartition, ErrorCode>, ringlog_coordinators::CoordinatorRequest)>,
+    /// How the call's memory is bounded.
+    pub weight: Weight,
+    /// Makes the reply.
+    pub respond: Respond<CoordinatorAnswers>,
+}
+
+/// How much memory and time a [`CoordinatorCall`] can use, which decides how it is limited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Weight {
+    /// The requests and responses are small and need no limit.
+    Light,
+    /// Each response may be large, because it describes a whole group or transaction.
+    LargeAnswers,
+    /// Each response lists all that a coordinator has. The request has this many bytes.
+    Listing(usize),
+    /// A commit holds this many bytes while its offsets wait for the disk.
+    Commit(usize),
+    /// Like [`Weight::Commit`], and each of many entries may keep its coordinator busy for
+    /// milliseconds.
+    SlowCommit(usize),
+}
+
+/// Requests to partitions, with the function that builds the client's reply.
+pub struct PartitionCall {
+    /// The operation for each partition.
+    pub subrequests: PartitionRequests,
+    /// Makes the reply.
+    pub respond: Respond<Answers>,
+}
+
+/// A request for the active controller, in its envelope.
+pub struct Wrapped {
+    /// The request, with its client's principal and address.
+    pub envelope: EnvelopeRequest,
+    /// The client, whose share of the queue the request uses.
+    pub principal: Principal,
+    /// How long the client waits for the controller.
+    pub wait: Duration,
+    /// Whether the client can be answered without the controller. Such a request waits only
+    /// briefly for a controller in another process, and not at all if there is none.
+    pub is_optional: bool,
+    /// A request that the broker sends under its own principal, in place of the envelope.
+    pub own: Option<CreateTopicsRequest>,
+    /// What must pass before the request is forwarded. Otherwise it is [`Failure::Invalid`].
+    pub check: Option<Check>,
+    /// The approximate bytes of memory that the request holds while it waits.
+    pub bytes: usize,
+}
+
+/// Why a forwarded request has no response from the controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The request has failed its [`Check`] for this reason, so the controller has not seen it.
+    Invalid(String),
+    /// No active controller could be reached in time, so none has seen the request.
+    NoController,
+    /// The only controller runs in this process, and has stopped after an error.
+    ControllerFailed,
+    /// Too many other requests were waiting for the controller, so it has not seen this one.
+    Backlog,
+    /// The request was sent, but no response came in time.
+    NoResponse,
+    /// The controller has refused the envelope with this error.
+    Refused(ErrorCode),
+}
+
+/// Decides what a client gets, from the envelope that was forwarded and the controller's response
+/// with its header.
+pub type AfterForward =
+    Box<dyn FnOnce(&World, &EnvelopeRequest, Result<Vec<u8>, Failure>) -> Outcome>;
+
+impl Outcome {
+    /// A request whose body cannot be read ends its connection, as in Kafka.
+    pub fn malformed(api: &Api, error: DecodeError) -> Outcome {
+        Outcome::Close(format!("malformed {} request: {error}", api.name))
+    }
+
+    /// A request with more than [`ELEMENTS_MAX`] elements ends its connection.
+    pub fn too_many_elements(api: &Api) -> Outcome {
+        Outcome::Close(format!("{} request has more than {ELEMENTS_MAX} elements", api.name))
+    }
+
+    /// A request with more than [`PARTITIONS_MAX`] partitions ends its connection.
+    pub fn too_many_partitions(api: &Api) -> Outcome {
+        Outcome::Close(format!("{} names more than {PARTITIONS_MAX} partitions", api.name))
+    }
+}
+
+impl Request<'_> {
+    /// Decodes the request body and replies at once with the response that `respond` builds.
+    pub fn answer<Q: Message, R: Message>(&self, respond: impl FnOnce(Q) -> R) -> Outcome {
+        self.answer_bounded(|_| 0, respond)
+    }
+
+    /// Like [`Request::answer`], for a response that has a result for each of the request's
+    /// `elements`. More than [`ELEMENTS_MAX`] of them close the connection.
+    pub fn answer_bounded<Q: Message, R: Message>(
+        &self,
+        elements: impl FnOnce(&Q) -> usize,
+        respond: impl FnOnce(Q) -> R,
+    ) -> Outcome {
+        let body = match Q::read(self.version, self.body) {
+            Ok(body) => body,
+            Err(error) => return Outcome::malformed(self.api, error),
+        };
+        if elements(&body) > ELEMENTS_MAX {
+            return Outcome::too_many_elements(self.api);
+        }
+        Outcome::Reply(self.reply_to().answer(&respond(body)))
+    }
+
+    /// Wraps `respond`, which builds a response from results, so that the response is framed as the
+    /// reply to this request.
+    pub fn respond<A, R: Message>(&self, respond: impl FnOnce(A) -> R + 'static) -> Respond<A> {
+        let to = self.reply_to();
+        Box::new(move |_, answers| to.answer(&respond(answers)))
+    }
+
+    /// Sends requests to partitions, and replies with the response that `respond` builds from their
+    /// results.
+    pub fn call_partitions<R: Message>(
+        &self,
+        subrequests: PartitionRequests,
+        respond: impl FnOnce(Answers) -> R + 'static,
+    ) -> Outcome {
+        if subrequests.len() > PARTITIONS_MAX {
+            return Outcome::too_many_partitions(self.api);
+        }
+        let respond = self.respond(respond);
+        Outcome::CallPartitions(PartitionCall { subrequests, respond })
+    }
+}

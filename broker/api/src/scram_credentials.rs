@@ -1,0 +1,78 @@
+//! DescribeUserScramCredentials · key 50, AlterUserScramCredentials · key 51 · v0 (KIP-554)
+//!
+//! A broker describes credentials itself, without their salts and keys, and forwards changes.
+
+use std::collections::BTreeMap;
+
+use ringlog_controller::decisions::users::NodeUsers;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+};
+use ringlog_wire::api::describe_user_scram_credentials::{
+    CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    DescribeUserScramCredentialsResult,
+};
+
+use super::{Outcome, Request, World, forward, screens};
+use crate::controller::{Call, Handled};
+use crate::right;
+use crate::right::Screened;
+
+/// Answers a DescribeUserScramCredentials request, with one result for each user.
+pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
+    let count =
+        |body: &DescribeUserScramCredentialsRequest| body.users.as_ref().map_or(0, Vec::len);
+    let security = &world.image.security;
+    let result = |(user, is_repeated): (String, bool)| {
+        let credentials = security.scram_credentials(&user).take_while(|it| it.name == user);
+        let credential_infos: Vec<_> = (credentials.filter(|_| !is_repeated))
+            .map(|it| CredentialInfo { mechanism: it.mechanism, iterations: it.iterations })
+            .collect();
+        let (error_code, text) = match credential_infos[..] {
+            [] if is_repeated => {
+                (ErrorCode::DuplicateResource, "The request names the user twice.")
+            }
+            [] => (ErrorCode::ResourceNotFound, "The user has no SCRAM credential."),
+            _ => (ErrorCode::None, ""),
+        };
+        let error_message = Some(text.into());
+        DescribeUserScramCredentialsResult { user, error_code, error_message, credential_infos }
+    };
+    request.answer_bounded(count, |body| {
+        let mut users = BTreeMap::new();
+        for user in body.users.into_iter().flatten() {
+            users.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_insert(false);
+        }
+        if users.is_empty() {
+            users.extend(security.scram_credentials("").map(|it| (it.name.clone(), false)));
+        }
+        let results = users.into_iter().map(result).collect();
+        DescribeUserScramCredentialsResponse { results, ..Default::default() }
+    })
+}
+
+/// Forwards the changes that do not lock this broker out. An Apache controller would accept any.
+pub fn forward(
+    world: &World,
+    request: &Request<'_>,
+    mut body: AlterUserScramCredentialsRequest,
+) -> Outcome {
+    let users = NodeUsers { own: world.config.cluster.scram_users(), ..NodeUsers::default() };
+    let refused = users.take_refused(&mut body);
+    if refused.is_empty() {
+        return forward::handle(request);
+    }
+    let add_refused = |it: &mut AlterUserScramCredentialsResponse| it.results.extend(refused);
+    match screens::screened(request, &body, add_refused) {
+        Ok(Screened { body, complete }) => {
+            right::completed(forward::handle(&Request { body: &body, ..*request }), complete)
+        }
+        Err(error) => Outcome::malformed(request.api, error),
+    }
+}
+
+pub(crate) fn alter(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    let nodes = (call.node_users)();
+    call.administer(request, |it, now_ms, asked, out| it.alter_users(now_ms, asked, nodes, out))
+}

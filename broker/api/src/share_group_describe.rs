@@ -1,0 +1,61 @@
+//! ShareGroupDescribe · key 77 · v1 (KIP-932)
+
+use ringlog_coordinators::group::{Event, Response, share};
+use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::Resource;
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::share_group_describe::{
+    DescribedGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+};
+
+use super::{Outcome, Request, View};
+use crate::coordinators::each_once;
+use crate::outcome::{CoordinatorAnswers, Weight};
+
+/// Answers a ShareGroupDescribe request.
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupDescribeRequest) -> Outcome {
+    let ids = each_once(body.group_ids);
+    let with_operations = body.include_authorized_operations;
+    if !view.has_share_groups() {
+        let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
+        let refusal = ShareGroupDescribeResponse { throttle_time_ms: 0, groups };
+        return Outcome::Reply(request.reply_to().answer(&refusal));
+    }
+    let subrequests = ids.clone().into_iter().map(|id| {
+        let group_id = id.clone();
+        let event = move |to| Event::Share(share::Event::Describe { to, group_id });
+        (id, CoordinatorRequest::Group(Box::new(event)))
+    });
+    let respond = move |view: &View<'_>, answers: CoordinatorAnswers| {
+        let groups = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
+            Ok(Answer::Group(Response::Share(share::Response::Describe(group)))) => {
+                shown(view, group, with_operations)
+            }
+            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            Err(code) => refused(id, code),
+        });
+        ShareGroupDescribeResponse { throttle_time_ms: 0, groups: groups.collect() }
+    };
+    let right = (Describe, Kind::Groups);
+    request.call_coordinators(view, right, subrequests, Weight::LargeAnswers, respond)
+}
+
+/// The group as the client may see it: not at all, if it is assigned a topic that is hidden.
+fn shown(view: &View<'_>, mut group: DescribedGroup, with_operations: bool) -> DescribedGroup {
+    let allowed = (group.members.iter().flat_map(|it| &it.assignment.topic_partitions))
+        .try_for_each(|it| view.guard.check(Describe, Resource::topic(&it.topic_name)));
+    if let Err(code) = allowed {
+        let error_message = Some("The group reads topics that the client may not describe.".into());
+        return DescribedGroup { error_message, ..refused(group.group_id, code) };
+    }
+    if with_operations && group.error_code.is_none() {
+        group.authorized_operations = view.guard.operations(Resource::group(&group.group_id));
+    }
+    group
+}
+
+fn refused(group_id: String, error_code: ErrorCode) -> DescribedGroup {
+    DescribedGroup { group_id, error_code, ..DescribedGroup::default() }
+}

@@ -1,0 +1,63 @@
+//! StreamsGroupHeartbeat · key 88 · v0 (KIP-1071)
+//!
+//! The coordinator checks the right to create internal topics, because only it knows which of them
+//! are missing.
+
+use ringlog_coordinators::group::streams::{Heartbeat, topology};
+use ringlog_coordinators::group::{Event, GroupError, Response, streams};
+use ringlog_metadata::access::Operation::{Describe, Read};
+use ringlog_metadata::access::{Resource, Subject};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::streams_group_heartbeat::{
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+};
+
+use super::{Outcome, Request, View};
+
+/// The largest request, in bytes. What a larger one says could never be stored in one batch.
+const REQUEST_BYTES_MAX: usize = 2 << 20;
+
+/// Answers a StreamsGroupHeartbeat request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    if request.body.len() > REQUEST_BYTES_MAX {
+        let message = format!("The heartbeat has more than {REQUEST_BYTES_MAX} bytes.");
+        let refusal = refused((ErrorCode::InvalidRequest, Some(message)));
+        return Outcome::Reply(request.reply_to().answer(&refusal));
+    }
+    let body = match StreamsGroupHeartbeatRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    if let Err(refusal) = admit(view, &body) {
+        return Outcome::Reply(request.reply_to().answer(&refused(refusal)));
+    }
+    let id = body.group_id.clone();
+    let subject = Subject { principal: request.principal.clone(), host: request.peer };
+    let call = Box::new(Heartbeat { client: request.client(view), subject, request: body });
+    let event = move |to| Event::Streams(streams::Event::Heartbeat(to, call));
+    request.call_group(view, Read, &id, event, |answer| match answer {
+        Ok(Response::StreamsHeartbeat(response)) => response,
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        Err(code) => refused((code, None)),
+    })
+}
+
+/// An error code and its message.
+type Refusal = (ErrorCode, Option<String>);
+
+/// Checks the feature, the client's rights, and the names in a topology.
+fn admit(view: &View<'_>, body: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
+    if !view.has_streams_groups() {
+        return Err((ErrorCode::UnsupportedVersion, None));
+    }
+    let check = |operation, of| view.guard.check(operation, of).map_err(|code| (code, None));
+    check(Read, Resource::group(&body.group_id))?;
+    let Some(sent) = &body.topology else { return Ok(()) };
+    topology::check_names(sent).map_err(|GroupError { code, message }| (code, Some(message)))?;
+    topology::topic_names(sent).into_iter().try_for_each(|it| check(Describe, Resource::topic(it)))
+}
+
+fn refused((error_code, error_message): Refusal) -> StreamsGroupHeartbeatResponse {
+    let status = Some(Vec::new());
+    StreamsGroupHeartbeatResponse { error_code, error_message, status, ..Default::default() }
+}

@@ -1,0 +1,72 @@
+//! TxnOffsetCommit · key 28 · v0–6.  v2: leader epochs.  v3: flexible; the group's member and
+//! generation (KIP-447).  v5: the group's partition joins the transaction by itself (KIP-890).
+//! v6: topic ids.
+//!
+//! The group's shard first verifies with the transaction coordinator that the group's partition
+//! belongs to the transaction (`coordinators/offsets.rs`). Then the group coordinator stores
+//! the offsets. They take effect when the transaction's commit marker arrives (rules 40, 41 of
+//! `wire/PROTOCOL.md`).
+
+use ringlog_coordinators::group::{Event, Response};
+use ringlog_metadata::access::Operation::{Read, Write};
+use ringlog_metadata::access::Resource;
+use ringlog_wire::api::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, View};
+use crate::coordinators::with_code;
+
+/// Answers a TxnOffsetCommit request.
+pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: TxnOffsetCommitRequest) -> Outcome {
+    let to = request.reply_to();
+    let version = request.version;
+    let allowed = view.guard.check(Write, Resource::transactional_id(&body.transactional_id));
+    if let Err(code) =
+        allowed.and_then(|()| view.guard.check(Read, Resource::group(&body.group_id)))
+    {
+        return Outcome::Reply(to.answer(&refused(with_code(body.topics, code))));
+    }
+    let forbidden = view.take_refused(Read, &mut body.topics, |it| match version {
+        ..6 => Ok(&it.name),
+        _ => Err(it.topic_id),
+    });
+    if body.topics.is_empty() && !forbidden.is_empty() {
+        return Outcome::Reply(to.answer(&refused(forbidden)));
+    }
+    let id = body.group_id.clone();
+    let unheard = body.topics.clone();
+    let event = move |to| Event::TxnCommit { to, version, request: body };
+    request.commit_offsets(view, &id, event, move |answer| {
+        let mut response = match answer {
+            Ok(Response::TxnCommit(response)) => response,
+            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            // Clients before version 2 do not know COORDINATOR_LOAD_IN_PROGRESS.
+            Err(ErrorCode::CoordinatorLoadInProgress) if version < 2 => {
+                refused(with_code(unheard, ErrorCode::CoordinatorNotAvailable))
+            }
+            Err(code) => refused(with_code(unheard, code)),
+        };
+        response.topics.extend(refused(forbidden).topics);
+        response
+    })
+}
+
+/// A response in which every partition has the error of its topic.
+fn refused(topics: Vec<(TxnOffsetCommitRequestTopic, ErrorCode)>) -> TxnOffsetCommitResponse {
+    let topics = topics.into_iter().map(|(topic, code)| TxnOffsetCommitResponseTopic {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|partition| TxnOffsetCommitResponsePartition {
+                partition_index: partition.partition_index,
+                error_code: code,
+            })
+            .collect(),
+    });
+    TxnOffsetCommitResponse { throttle_time_ms: 0, topics: topics.collect() }
+}

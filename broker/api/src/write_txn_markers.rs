@@ -1,0 +1,103 @@
+//! WriteTxnMarkers · key 27 · v1–2.  v2: the transaction's version (KIP-1228).
+//!
+//! Writes the markers that end transactions in partitions. The request comes from a transaction
+//! coordinator, or from an administrator who aborts a hanging transaction (`kafka-transactions
+//! abort`, rule 43 of `wire/PROTOCOL.md`). The response is sent once every marker is replicated.
+
+use ringlog_metadata::access::{Operation, Resource};
+use ringlog_storage::transaction::Marker;
+use ringlog_wire::api::write_txn_markers::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, World, denied};
+use crate::partitions::{Answers, MarkerSource, PartitionRequest};
+
+/// Answers a WriteTxnMarkers request.
+pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest) -> Outcome {
+    let source = source_of(world, request);
+    let mut subrequests = Vec::new();
+    for ending in &body.markers {
+        let marker = Marker {
+            producer_id: ending.producer_id,
+            producer_epoch: ending.producer_epoch,
+            committed: ending.transaction_result,
+            coordinator_epoch: ending.coordinator_epoch,
+        };
+        let version = ending.transaction_version;
+        let subrequest = PartitionRequest::WriteMarker { marker, version, source };
+        for topic in &ending.topics {
+            subrequests.extend(topic.partition_indexes.iter().map(|index| {
+                world.placed(&topic.name, *index).map(|(of, place)| (of, place, subrequest))
+            }));
+        }
+    }
+    request.call_partitions(subrequests, move |answers| response(&body, answers))
+}
+
+/// Tells coordinators from operators. A super user has a broker's rights, so the client id counts
+/// too. Whoever forges it could also do worse with those rights.
+fn source_of(world: &World, request: &Request<'_>) -> MarkerSource {
+    let id = request.client_id.unwrap_or_default();
+    let is_named = id.starts_with("ringlog-") && id.ends_with("-markers")
+        || id.starts_with("broker-") && id.ends_with("-txn-marker-sender");
+    let guard = world.policy().guard(request);
+    if is_named && guard.allows(Operation::ClusterAction, Resource::CLUSTER) {
+        MarkerSource::OtherCoordinator
+    } else {
+        MarkerSource::Operator
+    }
+}
+
+/// Answers a client that lacks the right on the cluster.
+pub fn refuse(request: &Request<'_>) -> Outcome {
+    let count = |body: &WriteTxnMarkersRequest| {
+        let topics = body.markers.iter().flat_map(|it| &it.topics);
+        topics.map(|it| it.partition_indexes.len()).sum::<usize>()
+    };
+    request.answer_bounded(count, |body| response(&body, vec![Err(denied::CODE); count(&body)]))
+}
+
+/// What became of one marker in one partition.
+struct Written<'a> {
+    producer_id: i64,
+    topic: &'a str,
+    index: i32,
+    error: Option<ErrorCode>,
+}
+
+/// Builds a response with one result per producer. Given several results, Kafka's coordinator would
+/// read only the last, and wait for the other partitions for ever.
+fn response(request: &WriteTxnMarkersRequest, answers: Answers) -> WriteTxnMarkersResponse {
+    let mut all = Vec::with_capacity(answers.len());
+    let mut answers = answers.into_iter();
+    for ending in &request.markers {
+        for topic in &ending.topics {
+            let answered = topic.partition_indexes.iter().zip(answers.by_ref());
+            all.extend(answered.map(|(&index, answer)| Written {
+                producer_id: ending.producer_id,
+                topic: &topic.name,
+                index,
+                error: answer.err(),
+            }));
+        }
+    }
+    // The sort is stable, so a partition that is named twice reports its first error.
+    all.sort_by_key(|it| (it.producer_id, it.topic, it.index));
+    let partition = |same: &[Written<'_>]| WritableTxnMarkerPartitionResult {
+        partition_index: same[0].index,
+        error_code: same.iter().find_map(|it| it.error).unwrap_or(ErrorCode::None),
+    };
+    let topic = |same: &[Written<'_>]| WritableTxnMarkerTopicResult {
+        name: same[0].topic.into(),
+        partitions: same.chunk_by(|a, b| a.index == b.index).map(partition).collect(),
+    };
+    let producer = |same: &[Written<'_>]| WritableTxnMarkerResult {
+        producer_id: same[0].producer_id,
+        topics: same.chunk_by(|a, b| a.topic == b.topic).map(topic).collect(),
+    };
+    let markers = all.chunk_by(|a, b| a.producer_id == b.producer_id).map(producer).collect();
+    WriteTxnMarkersResponse { markers }
+}

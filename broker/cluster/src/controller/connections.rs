@@ -1,0 +1,123 @@
+//! A set of connections that share a memory budget, under the rules of the brokers' listeners. The
+//! controller has one such set for the cluster's nodes and one for all other clients.
+
+use ringlog_net::input::{INPUT_SMALL, Input};
+use ringlog_net::session::{Session, Stall};
+use ringlog_shard::buf::Slice;
+use ringlog_shard::{ConnId, Core};
+use ringlog_wire::frame::SIZE_BYTES;
+use rustc_hash::FxHashMap;
+
+/// The connections and their budget.
+pub struct ConnectionGroup {
+    pub sessions: FxHashMap<ConnId, Session<Slice>>,
+    pub input: Input,
+    /// The bytes of input above which large requests wait.
+    pub budget: usize,
+    /// The size limit of a request in bytes.
+    pub frame_bytes_max: usize,
+}
+
+/// Whether a connection holds a whole request and much input, and so must receive no more.
+fn is_full(session: &Session<Slice>) -> bool {
+    session.missing_bytes() == 0 && session.input_bytes() > INPUT_SMALL
+}
+
+impl ConnectionGroup {
+    pub fn new(budget: usize, frame_bytes_max: usize) -> ConnectionGroup {
+        ConnectionGroup {
+            sessions: FxHashMap::default(),
+            input: Input::default(),
+            budget,
+            frame_bytes_max,
+        }
+    }
+
+    /// Takes a connection that is new, or that comes from the other set.
+    pub fn insert<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        conn: ConnId,
+        mut session: Session<Slice>,
+    ) {
+        if session.stalled.take().is_some() {
+            core.resume(conn);
+        }
+        session.reserved = 0;
+        self.input.bytes += session.input_bytes();
+        self.sessions.insert(conn, session);
+    }
+
+    pub fn remove(&mut self, conn: ConnId) -> Option<Session<Slice>> {
+        let session = self.sessions.remove(&conn)?;
+        self.input.left(conn, &session);
+        Some(session)
+    }
+
+    /// Pauses a connection whose input has grown, if it holds too much. `stashed` further bytes
+    /// count against the budget.
+    pub fn limit<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId, stashed: usize) {
+        let Some(session) = self.sessions.get(&conn) else { return };
+        let stall = if is_full(session) {
+            Stall::Replies
+        } else if self.input.must_wait(&self.sessions, conn, stashed, self.budget) {
+            self.input.queue(core.now(), conn, session, self.budget);
+            Stall::Input
+        } else {
+            return;
+        };
+        self.sessions.entry(conn).and_modify(|session| session.stalled = Some(stall));
+        core.pause(conn);
+    }
+
+    /// Resumes the connections for which the budget has room again.
+    pub fn resume<M: Send + 'static>(&mut self, core: &mut Core<M>, stashed: usize) {
+        while let Some(conn) =
+            self.input.admit_next(core.now(), &mut self.sessions, stashed, self.budget)
+        {
+            self.sessions.entry(conn).and_modify(|session| session.stalled = None);
+            core.resume(conn);
+        }
+    }
+
+    /// Takes the connection's first frame, which has `size` bytes. Returns it without its size.
+    pub fn take_frame<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        conn: ConnId,
+        size: usize,
+    ) -> Option<(Vec<u8>, &mut Session<Slice>)> {
+        let session = self.sessions.get_mut(&conn)?;
+        let (input, from) = session.take_input();
+        let frame = input[from + SIZE_BYTES..from + size].to_vec();
+        // A copy of the rest frees the buffer, of which the budget no longer counts the frame.
+        session.keep(&input[from + size..]);
+        session.input_seen = Default::default();
+        self.input.bytes -= size;
+        self.input.handled(conn, session);
+        if !is_full(session) && session.stalled.take_if(|why| *why == Stall::Replies).is_some() {
+            core.resume(conn);
+        }
+        Some((frame, session))
+    }
+
+    /// The bytes of all responses that have not left yet.
+    pub fn unsent_bytes<M: Send + 'static>(&self, core: &Core<M>) -> usize {
+        self.sessions.keys().map(|conn| core.queued_bytes(*conn)).sum()
+    }
+
+    /// The connections that hold memory which others need, each with the reason. Call it once a
+    /// second.
+    pub fn overdue<M: Send + 'static>(&mut self, core: &Core<M>) -> Vec<(ConnId, &'static str)> {
+        let is_short = self.input.has_waiting() || self.unsent_bytes(core) > self.budget;
+        let slow = self.input.slow_writers(core.now(), &mut self.sessions, self.budget);
+        let why = "the client sends its request too slowly while others wait";
+        let mut overdue = Vec::from_iter(slow.into_iter().map(|conn| (conn, why)));
+        for (conn, session) in &mut self.sessions {
+            if session.is_stuck(core.queued_bytes(*conn), core.output_progress(*conn)) && is_short {
+                overdue.push((*conn, "the client does not read its responses, and memory is low"));
+            }
+        }
+        overdue
+    }
+}

@@ -1,0 +1,229 @@
+//! The thread that runs in place of the controller while the data directory is empty. It asks the
+//! other controllers, answers their questions, and ends when [`founding::decide`] has a verdict.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
+
+use ringlog_api as api;
+use ringlog_config::Config;
+use ringlog_config::cluster::ControllerConfig;
+use ringlog_controller::quorum::founding::{Peer, Verdict};
+use ringlog_controller::quorum::{HostPort, founding};
+use ringlog_metadata::access::Authorizer;
+use ringlog_metrics::status::{ControllerStatus, SharedStatus};
+use ringlog_net::link::Link;
+use ringlog_net::resolver::Resolver;
+use ringlog_shard::buf::ReadBuf;
+use ringlog_shard::{CloseReason, ConnId, Core, Service, ShardId};
+use ringlog_wire::api::api_versions::{self, ApiVersionsResponse};
+use ringlog_wire::api::describe_cluster::{
+    self, DescribeClusterRequest, DescribeClusterResponse, ENDPOINTS_CONTROLLERS,
+};
+use ringlog_wire::api::found_quorum::{self, FoundQuorumRequest, FoundQuorumResponse};
+use ringlog_wire::api::{Api, sasl_authenticate, sasl_handshake, vote};
+use ringlog_wire::{Address, Uuid};
+
+use super::inbound::{Inbound, Parsed};
+use super::logins::{Logins, first_users};
+
+/// How often each controller is asked.
+const INTERVAL: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// When the wait is first logged, and how often after that.
+const FIRST_WARNING_AFTER: Duration = Duration::from_secs(2);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+static SERVED: [&Api; 2] = [&api_versions::API, &found_quorum::API];
+/// The APIs that only a login uses.
+static OF_LOGINS: [&Api; 2] = [&sasl_handshake::API, &sasl_authenticate::API];
+
+/// The state of the thread.
+pub struct FoundingThread {
+    own: FoundQuorumResponse,
+    listener: String,
+    voters: BTreeMap<i32, HostPort>,
+    links: BTreeMap<HostPort, Link>,
+    answers: BTreeMap<HostPort, Peer>,
+    inbound: Inbound,
+    authorizer: Option<Arc<Authorizer>>,
+    resolver: Resolver,
+    status: Arc<SharedStatus>,
+    warns_at: Option<Instant>,
+    verdicts: Sender<Verdict>,
+}
+
+impl FoundingThread {
+    /// A thread for the node whose data directory will get the id `directory_id`. It sends one
+    /// verdict, which is not [`Verdict::Wait`].
+    pub fn new(
+        config: &Config,
+        controller: &ControllerConfig,
+        directory_id: Uuid,
+        status: Arc<SharedStatus>,
+        verdicts: Sender<Verdict>,
+    ) -> FoundingThread {
+        let listed: Vec<_> =
+            controller.voters.iter().map(|(id, at)| format!("{id}@{at}")).collect();
+        let node_id = config.node_id;
+        let cluster_id = config.cluster_id.clone();
+        let is_own = |it: &Address| {
+            *it == controller.advertised || Some(it) == controller.voters.get(&node_id)
+        };
+        let others =
+            controller.voters.values().chain(&controller.bootstrap).filter(|it| !is_own(it));
+        let logins = Logins::new(config, &first_users(config), Arc::clone(&status));
+        FoundingThread {
+            own: FoundQuorumResponse {
+                node_id,
+                directory_id,
+                voters: listed.join(","),
+                cluster_id,
+            },
+            listener: controller.listener.clone(),
+            voters: controller.voters.iter().map(|(id, at)| (*id, at.host_port())).collect(),
+            links: others
+                .map(|at| (at.host_port(), Link::to_controller("founding", node_id)))
+                .collect(),
+            answers: BTreeMap::new(),
+            inbound: Inbound::new(config, logins),
+            authorizer: config.authorizer.clone(),
+            resolver: Resolver::new(&config.cluster, None),
+            status,
+            warns_at: None,
+            verdicts,
+        }
+    }
+
+    fn answer_requests(&mut self, core: &mut Core<()>) {
+        for frame in self.inbound.take_frames(core) {
+            let response = match frame.parse(|key| SERVED.into_iter().find(|api| api.key == key)) {
+                Ok(Parsed::Answered(response)) => response,
+                Ok(Parsed::Request(it)) if *it.api == found_quorum::API => {
+                    // There are no ACLs yet, so only super users have ClusterAction.
+                    if self.authorizer.as_ref().is_some_and(|of| !of.is_super_user(it.principal)) {
+                        let who = it.principal.to_string();
+                        let why = format!("{who:?} must be in super.users to found a cluster");
+                        self.inbound.refuse(core, frame.conn, &why);
+                        continue;
+                    }
+                    it.reply_to().answer(&self.own).bytes
+                }
+                Ok(Parsed::Request(it)) => {
+                    let apis = SERVED.into_iter().chain(OF_LOGINS);
+                    let api_keys = apis.map(api::api_versions::range).collect();
+                    it.reply_to()
+                        .answer(&ApiVersionsResponse { api_keys, ..Default::default() })
+                        .bytes
+                }
+                Err(why) => {
+                    self.inbound.refuse(core, frame.conn, &why);
+                    continue;
+                }
+            };
+            self.inbound.respond(core, frame.conn, &response);
+        }
+    }
+
+    fn ask(&mut self, core: &mut Core<()>) {
+        for ((host, port), link) in &mut self.links {
+            link.set_address(core, Some(Address { host: host.clone(), port: *port }));
+            if !link.poll(core, &self.resolver, true) {
+                continue;
+            }
+            if link.version(&found_quorum::API).is_some() {
+                let node_id = self.own.node_id;
+                link.send(core, &found_quorum::API, TIMEOUT, |_| FoundQuorumRequest { node_id });
+            } else if link.version(&vote::API).is_some() {
+                let request = DescribeClusterRequest {
+                    endpoint_type: ENDPOINTS_CONTROLLERS,
+                    ..Default::default()
+                };
+                link.send(core, &describe_cluster::API, TIMEOUT, |_| request);
+            } else {
+                link.abort(core, Some("it is not a controller".into()));
+            }
+            link.pause(core.now() + INTERVAL);
+        }
+    }
+
+    fn report_wait(&mut self, core: &mut Core<()>, why: &str) {
+        let now = core.now();
+        let problem = format!("This node belongs to no cluster yet: {why}.");
+        if *self.warns_at.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
+            self.warns_at = Some(now + WARNING_INTERVAL);
+            self.inbound.lines.report();
+            tracing::warn!("{problem}");
+            // A name may have led to the wrong node, so look all names up again.
+            for link in self.links.values_mut() {
+                link.abort(core, None);
+            }
+        }
+        let status = ControllerStatus { problem: Some(problem), ..ControllerStatus::default() };
+        self.status.lock().controller = Some(status);
+    }
+}
+
+impl Service for FoundingThread {
+    type Message = ();
+
+    fn start(&mut self, _: &mut Core<()>) {}
+
+    fn accepted(&mut self, core: &mut Core<()>, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
+        self.inbound.accept(core, conn, peer);
+        true
+    }
+
+    fn secured(&mut self, core: &mut Core<()>, conn: ConnId, subject: Option<&str>) {
+        self.inbound.secured(core, conn, subject);
+    }
+
+    fn received(&mut self, core: &mut Core<()>, conn: ConnId, bytes: &[u8]) {
+        self.inbound.received(core, conn, bytes);
+        for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
+            let Some(response) = link.received(core, bytes) else { continue };
+            let member = |it: DescribeClusterResponse| {
+                Peer::Member(it.error_code.is_none().then_some(it.cluster_id))
+            };
+            let answer = match *response.api {
+                found_quorum::API => link.decode(core, &response).map(Peer::Empty),
+                _ => link.decode(core, &response).map(member),
+            };
+            self.answers.extend(answer.map(|answer| (address.clone(), answer)));
+        }
+    }
+
+    fn drained(&mut self, _: &mut Core<()>, _: ConnId) {}
+
+    fn closed(&mut self, core: &mut Core<()>, conn: ConnId, why: CloseReason) {
+        self.inbound.log_tls_failure(conn, why);
+        self.inbound.forget(conn);
+        for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
+            link.closed(core.now(), why);
+            self.answers.remove(address);
+        }
+    }
+
+    fn disk_done(&mut self, _: &mut Core<()>, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}
+
+    fn message(&mut self, _: &mut Core<()>, _: ShardId, (): ()) {}
+
+    fn timer(&mut self, _: &mut Core<()>) {}
+
+    fn turn_end(&mut self, core: &mut Core<()>) {
+        self.answer_requests(core);
+        self.ask(core);
+        match founding::decide(&self.own, &self.listener, &self.voters, &self.answers) {
+            Verdict::Wait(why) => self.report_wait(core, &why),
+            verdict => {
+                // If nobody listens any more, the start has been given up.
+                let _ = self.verdicts.send(verdict);
+                core.stop();
+            }
+        }
+        core.wake_at(Some(core.now() + INTERVAL));
+    }
+}

@@ -1,0 +1,310 @@
+//! Runs the requests of the controller listener, and holds each response back until it may be sent.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ringlog_api::controller::{Answer, Call};
+use ringlog_api::guard::{Audit, Policy};
+use ringlog_api::right::{Right, Screened};
+use ringlog_api::table::{ControllerHandler, Forwarding, ListenerKind, Row};
+use ringlog_api::{Outcome, ReplyTo, Request, forward, table};
+use ringlog_config::random_uuid;
+use ringlog_controller::decisions::ControllerNode;
+use ringlog_metadata::access::{Authorizer, Principal};
+use ringlog_metadata::cluster::admission;
+use ringlog_metadata::{Image, Position};
+use ringlog_net::link::Link;
+use ringlog_shard::ConnId;
+use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
+use ringlog_wire::api::fetch::{self, FetchRequest};
+use ringlog_wire::message::Message;
+use ringlog_wire::{ErrorCode, frame};
+use rustc_hash::FxHashMap;
+
+use super::ControllerCore;
+use super::inbound::{Frame, Inbound, Parsed};
+use super::probes::{Probes, Suspicion};
+
+/// The longest time that a fetch of the metadata log is held, in milliseconds.
+const FETCH_WAIT_MS_MAX: i64 = 30_000;
+
+/// The largest Fetch request. A real one names a single partition, and is kept while it waits.
+const FETCH_BYTES_MAX: usize = 4096;
+
+/// What a request in progress waits for.
+enum Waiting {
+    /// This response is sent as soon as the quorum may send.
+    Ready(Vec<u8>),
+    /// This response is sent when the log is committed up to this record.
+    Commit(Position, Vec<u8>),
+    /// This fetch is answered when there is news, or at this time.
+    Fetch(ReplyTo, Box<FetchRequest>, i64),
+}
+
+impl Waiting {
+    fn response_bytes(&self) -> usize {
+        match self {
+            Waiting::Ready(response) | Waiting::Commit(_, response) => response.len(),
+            Waiting::Fetch(..) => 0,
+        }
+    }
+}
+
+pub struct Requests {
+    pub inbound: Inbound,
+    waiting: FxHashMap<ConnId, Waiting>,
+    /// The broker whose heartbeats arrive on each connection.
+    heartbeats: FxHashMap<ConnId, i32>,
+    authorizer: Option<Arc<Authorizer>>,
+    /// Whether ACLs that this controller does not enforce have to be reported.
+    pub reports_acls: bool,
+    /// The report, while the cluster has such ACLs.
+    pub unenforced_acls: Option<String>,
+    pub audit: Audit,
+}
+
+fn row_of(key: i16) -> Option<&'static Row> {
+    table::find(ListenerKind::Controller, key)
+}
+
+impl Requests {
+    pub fn new(inbound: Inbound, authorizer: Option<Arc<Authorizer>>) -> Requests {
+        let (waiting, heartbeats, audit) = Default::default();
+        Requests {
+            inbound,
+            waiting,
+            heartbeats,
+            authorizer,
+            reports_acls: false,
+            unenforced_acls: None,
+            audit,
+        }
+    }
+
+    /// Logs it when the cluster gets ACLs that this controller does not enforce.
+    pub fn watch_acls(&mut self, image: &Image) {
+        let problem = admission::unenforced_acls(image, !self.reports_acls);
+        if let (None, Some(problem)) = (&self.unenforced_acls, &problem) {
+            tracing::error!("{problem}");
+        }
+        self.unenforced_acls = problem;
+    }
+
+    /// Runs the requests that have arrived.
+    pub fn serve(
+        &mut self,
+        core: &mut ControllerCore,
+        node: &mut ControllerNode,
+        probes: &mut Probes,
+    ) {
+        let now_ms = core.steady_ms();
+        self.inbound.logins.follow(node.image());
+        if node.is_loaded() {
+            // Peers log in again at once, so this is no fault.
+            for conn in self.inbound.logins.take_outdated() {
+                self.inbound.forget(conn);
+                core.abort(conn);
+            }
+        }
+        for frame in self.inbound.take_frames(core) {
+            let waiting = frame.parse(|key| row_of(key).map(|row| row.api)).and_then(|parsed| {
+                let request = match parsed {
+                    Parsed::Request(request) => request,
+                    Parsed::Answered(response) => return Ok(Waiting::Ready(response)),
+                };
+                let authorizer = self.authorizer.as_ref();
+                let acls = &Arc::clone(&node.image().acls);
+                let policy = Policy { authorizer, acls, audit: &self.audit };
+                let users = || self.inbound.logins.node_users(|conn| self.inbound.is_node(conn));
+                let mut call =
+                    Call::new(node, policy, &users, (now_ms, core.wall_ms()), random_uuid);
+                let answer = if self.inbound.trusted.contains(&frame.conn) {
+                    run(&mut call, &request)
+                } else {
+                    run_if_allowed(&mut call, &request)
+                }?;
+                let Call { alive, suspect, .. } = call;
+                self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));
+                let client_id = request.client_id.filter(|_| self.inbound.is_node(frame.conn));
+                probes.identify(frame.conn, alive.or(client_id.and_then(Link::node_of)));
+                probes.locate(alive, Some(frame.peer));
+                probes.acquit(alive);
+                probes.suspect(node, suspect, Suspicion::Replaced);
+                Ok(match answer {
+                    Answer::Now(response) => Waiting::Ready(response),
+                    Answer::WhenCommitted(response) => {
+                        Waiting::Commit(node.quorum.log().last(), response)
+                    }
+                    Answer::NotActive => Waiting::Ready(forward::not_controller(&request)?),
+                    Answer::Fetch(fetch) => {
+                        let until_ms = now_ms + i64::from(fetch.max_wait_ms).min(FETCH_WAIT_MS_MAX);
+                        Waiting::Fetch(request.reply_to(), fetch, until_ms)
+                    }
+                })
+            });
+            match waiting {
+                Ok(it) if !self.may_hold(frame.conn, &it) => {
+                    let why = "too many responses wait for the disk";
+                    self.inbound.refuse_for_memory(core, frame.conn, why);
+                }
+                Ok(waiting) => drop(self.waiting.insert(frame.conn, waiting)),
+                Err(why) => self.inbound.refuse(core, frame.conn, &why),
+            }
+        }
+    }
+
+    /// Whether there is room for one more response. Nodes and clients each have their own limit.
+    fn may_hold(&self, conn: ConnId, waiting: &Waiting) -> bool {
+        let is_node = self.inbound.is_node(conn);
+        let alike = self.waiting.iter().filter(|(it, _)| self.inbound.is_node(**it) == is_node);
+        let held = || alike.map(|(_, it)| it.response_bytes()).sum();
+        self.inbound.has_room_for(conn, waiting.response_bytes(), held)
+    }
+
+    /// Sends the responses that may be sent now.
+    pub fn release(&mut self, core: &mut ControllerCore, node: &ControllerNode) {
+        if !node.quorum.may_send() {
+            return;
+        }
+        self.waiting.retain(|conn, waiting| {
+            match waiting {
+                Waiting::Ready(response) => self.inbound.respond(core, *conn, response),
+                Waiting::Commit(last, response) => match node.is_committed(*last) {
+                    Some(true) => self.inbound.respond(core, *conn, response),
+                    Some(false) => return true,
+                    // The outcome is unknown. The sender repeats its request at the next leader.
+                    None => core.abort(*conn),
+                },
+                Waiting::Fetch(to, request, until_ms) => {
+                    let may_wait = core.steady_ms() < *until_ms;
+                    let Some(response) =
+                        node.quorum.answer_fetch(core.steady_ms(), request, may_wait)
+                    else {
+                        return true;
+                    };
+                    self.inbound.respond(core, *conn, &to.answer(&response).bytes);
+                }
+            }
+            false
+        });
+    }
+
+    /// The times at which held fetches, failed logins and queued requests have to be answered.
+    pub fn deadlines_ms(&self, now_ms: i64) -> impl Iterator<Item = i64> {
+        let fetches = self.waiting.values().filter_map(move |waiting| match waiting {
+            Waiting::Fetch(.., until_ms) if *until_ms > now_ms => Some(*until_ms),
+            _ => None,
+        });
+        let backlog = self.inbound.has_backlog().then_some(now_ms + 1);
+        fetches.chain(self.inbound.logins.deadline_ms()).chain(backlog)
+    }
+
+    /// A connection has ended. Returns the broker whose heartbeats it carried.
+    pub fn closed(&mut self, conn: ConnId) -> Option<i32> {
+        self.inbound.forget(conn);
+        self.waiting.remove(&conn);
+        self.heartbeats.remove(&conn)
+    }
+
+    pub fn close_all(&mut self, core: &mut ControllerCore) {
+        self.inbound.close_all(core);
+        self.waiting.clear();
+    }
+}
+
+/// Like [`run`], but only as far as the client's rights go.
+fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
+    let row = row_of(request.api.key).expect("the request's header was checked");
+    if row.forwarding != Forwarding::Never && call.policy.authorizer.is_some() {
+        // The check of the rights decodes such a request.
+        row.limit.check(request)?;
+    }
+    let right = row.controller_right;
+    let is_ordinary = |it: &Arc<Authorizer>| !it.is_super_user(request.principal);
+    if !call.node.is_loaded()
+        && !matches!(right, Right::Nothing)
+        && call.policy.authorizer.is_some_and(is_ordinary)
+    {
+        // A closed connection makes the peer try again, which an error code would not.
+        return Err(format!(
+            "the controller has not loaded the ACLs yet, and {:?} is not in its super.users",
+            request.principal.to_string()
+        ));
+    }
+    // The handler resolves topic ids in the metadata that is not committed yet.
+    let image = call.node.active().map_or(call.node.image(), |active| active.image());
+    match right.admit(&call.policy.guard(request), image, request) {
+        Ok(None) => run(call, request),
+        Ok(Some(Screened { body, complete })) => {
+            Ok(match run(call, &Request { body: &body, ..*request })? {
+                Answer::Now(response) => Answer::Now(complete(response).bytes),
+                Answer::WhenCommitted(response) => Answer::WhenCommitted(complete(response).bytes),
+                other => other,
+            })
+        }
+        Err(Outcome::Reply(refusal)) => Ok(Answer::Now(refusal.bytes)),
+        Err(Outcome::Close(why)) => Err(why),
+        Err(_) => unreachable!("a refusal is a reply or closes the connection"),
+    }
+}
+
+/// Runs one request. The error says why its connection has to be closed.
+fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
+    let malformed = |error| format!("malformed {} request: {error}", request.api.name);
+    let row = row_of(request.api.key).expect("the request's header was checked");
+    row.limit.check(request)?;
+    if row.forwarding != Forwarding::Never {
+        forward::check_size(request)?;
+    } else if *request.api == fetch::API && request.body.len() > FETCH_BYTES_MAX {
+        return Err(format!("a Fetch request has more than {FETCH_BYTES_MAX} bytes"));
+    }
+    match row.controller.expect("a controller serves this row") {
+        ControllerHandler::Plain(handle) => handle(call, request).map_err(malformed),
+        ControllerHandler::Envelope => {
+            let envelope =
+                EnvelopeRequest::read(request.version, request.body).map_err(malformed)?;
+            Ok(unwrap(call, request, envelope))
+        }
+    }
+}
+
+/// Runs the request in an envelope, and wraps its response (`broker/KRAFT.md` F4).
+fn unwrap(call: &mut Call<'_>, outer: &Request<'_>, envelope: EnvelopeRequest) -> Answer {
+    let to = outer.reply_to();
+    let refuse = |error_code| {
+        Answer::Now(to.answer(&EnvelopeResponse { error_code, ..Default::default() }).bytes)
+    };
+    let wrap = |response: Vec<u8>, metadata_offset| {
+        let response_data = response.get(frame::SIZE_BYTES..).map(<[u8]>::to_vec);
+        to.answer(&EnvelopeResponse { response_data, error_code: ErrorCode::None, metadata_offset })
+            .bytes
+    };
+    if call.node.active().is_none() {
+        return refuse(ErrorCode::NotController);
+    }
+    let Some(principal) = envelope.request_principal.as_deref().and_then(Principal::decode) else {
+        return refuse(ErrorCode::PrincipalDeserializationFailure);
+    };
+    let Some(peer) = address_of(&envelope.client_host_address) else {
+        return refuse(ErrorCode::InvalidRequest);
+    };
+    let inner = Frame { conn: outer.conn, principal, peer, bytes: envelope.request_data };
+    let forwardable = |key| row_of(key).filter(|row| row.may_be_forwarded()).map(|row| row.api);
+    let Ok(Parsed::Request(request)) = inner.parse(forwardable) else {
+        return refuse(ErrorCode::UnsupportedVersion);
+    };
+    match run_if_allowed(call, &request) {
+        Ok(Answer::Now(response)) => Answer::Now(wrap(response, -1)),
+        Ok(Answer::WhenCommitted(response)) => {
+            Answer::WhenCommitted(wrap(response, call.node.quorum.log().last().offset))
+        }
+        Ok(Answer::NotActive) => refuse(ErrorCode::NotController),
+        Ok(Answer::Fetch(_)) | Err(_) => refuse(ErrorCode::InvalidRequest),
+    }
+}
+
+/// Reads the client's address from an envelope.
+fn address_of(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+}

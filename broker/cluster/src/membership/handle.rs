@@ -1,0 +1,176 @@
+//! What the shards of a broker share with its membership thread.
+
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use ringlog_api::outcome::{Failure, Wrapped};
+use ringlog_config::cluster::ClusterConfig;
+use ringlog_dirs::log_dirs::LogDirs;
+use ringlog_metadata::cluster::holds::Holds;
+use ringlog_metadata::cluster::throttle::Throttle;
+use ringlog_metadata::placement::Placement;
+use ringlog_metadata::{Delta, Image, TopicPartition};
+use ringlog_metrics::offline::Offline;
+use ringlog_net::own_controller::{BrokerMessage, OwnController};
+use ringlog_net::resolver::Resolver;
+use ringlog_partition::replica::IsrChange;
+use ringlog_partition::slab::Key;
+use ringlog_shard::{Remote, ShardId};
+use ringlog_wire::api::broker_heartbeat::{LogEnd, PartitionUsage};
+use ringlog_wire::api::envelope::EnvelopeRequest;
+
+/// The interval of the membership thread's housekeeping, and of its retries.
+pub(super) const TICK: Duration = Duration::from_secs(1);
+
+/// The membership thread's ring and clocks.
+pub type MembershipCore = ringlog_shard::Core<MembershipMessage>;
+
+/// A client's request on its way to the controller.
+pub struct Forward {
+    /// The shard that has the client's connection.
+    pub shard: usize,
+    /// The key under which that shard waits for the response.
+    pub key: Key,
+    /// The request in its envelope.
+    pub wrapped: Wrapped,
+}
+
+/// A message from the membership thread to a shard.
+pub enum Notice {
+    /// The controller has allocated this block of producer ids to the shard.
+    ProducerIds(Range<i64>),
+    /// The cluster's metadata has changed.
+    Delta(Arc<Delta>),
+    /// The broker is unfenced for the first time, and every shard knows it. Serve clients.
+    Ready,
+    /// The survey of the other brokers' settings has changed which deletions are held back.
+    Holds(Arc<Holds>),
+    /// The controller has refused a leader's proposal.
+    IsrChangeRefused(TopicPartition, IsrChange),
+    /// The request that was forwarded under this key, and the controller's response to it.
+    Forwarded(Key, Box<EnvelopeRequest>, Result<Vec<u8>, Failure>),
+    /// Write what is dirty, close the logs, and stop.
+    Stop,
+}
+
+/// A message for the membership thread.
+pub enum MembershipMessage {
+    /// The shards have started.
+    Serve {
+        /// Posts messages to the shards.
+        shards: Remote<Notice>,
+        /// The replicas that this broker cannot serve.
+        offline: Arc<Offline>,
+        /// The log directories, in the order of their registered ids.
+        dirs: Arc<LogDirs>,
+        /// False if a log lacks records that it was known to have.
+        is_intact: bool,
+        /// The function to call when the shards begin to serve clients.
+        on_ready: Box<dyn FnOnce() + Send>,
+    },
+    /// A shard has applied the last delta.
+    DeltaApplied,
+    /// Writes to a log directory get done.
+    Pulse {
+        /// A shard's number, or else it is the probe of the disk.
+        source: usize,
+        /// The log directory.
+        dir: usize,
+    },
+    /// The probe of this log directory has met an error of the disk.
+    ProbeFailed(usize, std::io::Error),
+    /// A replica is in another log directory now.
+    Moved(TopicPartition),
+    /// A leader proposes a new ISR.
+    ChangeIsr(TopicPartition, IsrChange),
+    /// Where a log ends whose partition has no leader.
+    LogEnd(LogEnd),
+    /// What the controller needs to know about a shard to balance the cluster.
+    Usage {
+        /// The shard's number.
+        shard: usize,
+        /// The partitions that it leads.
+        partitions: Vec<PartitionUsage>,
+    },
+    /// This shard needs a block of producer ids.
+    WantProducerIds(usize),
+    /// A client's request for the controller.
+    Forward(Forward),
+    /// The helper thread has written the file of the survey.
+    SurveySaved(io::Result<()>),
+    /// Stop the shards at once, and exit with this reason.
+    Fail(String),
+    /// Hand the leaderships over, then stop the shards.
+    Stop,
+}
+
+/// The process's membership in its cluster. A single node is a cluster of one.
+pub struct Cluster {
+    /// The settings for connections to controllers and to other brokers.
+    pub settings: ClusterConfig,
+    /// Finds the addresses of other nodes.
+    pub resolver: Resolver,
+    /// Which shard owns each partition.
+    pub placement: Arc<Placement>,
+    /// Limits the bytes of throttled replicas that this broker sends.
+    pub leader_throttle: Throttle,
+    /// Limits the bytes of throttled replicas that this broker fetches.
+    pub follower_throttle: Throttle,
+    membership: OnceLock<Remote<MembershipMessage>>,
+    broker_epoch: AtomicI64,
+    stalled_image: Mutex<Option<Arc<Image>>>,
+}
+
+impl Cluster {
+    /// Builds the state of an unregistered broker. `own` is the controller of its process.
+    pub fn new(
+        settings: ClusterConfig,
+        own: Option<OwnController>,
+        placement: Placement,
+    ) -> Cluster {
+        Cluster {
+            resolver: Resolver::new(&settings, own),
+            settings,
+            placement: Arc::new(placement),
+            leader_throttle: Throttle::default(),
+            follower_throttle: Throttle::default(),
+            membership: OnceLock::new(),
+            broker_epoch: AtomicI64::new(-1),
+            stalled_image: Mutex::default(),
+        }
+    }
+
+    /// The membership thread has started.
+    pub fn attach(&self, membership: Remote<MembershipMessage>) {
+        self.membership.get_or_init(|| membership);
+    }
+
+    /// Sends the membership thread a message.
+    pub fn post(&self, message: MembershipMessage) {
+        self.membership.get().expect("it starts before the shards").post(ShardId(0), message);
+    }
+
+    /// Sends a message to the controller of this process, if it has one.
+    pub fn tell_own_controller(&self, message: BrokerMessage) {
+        if let Some(own) = self.resolver.own_controller() {
+            (own.post)(message);
+        }
+    }
+
+    /// The epoch under which this broker fetches, while it is registered.
+    pub fn broker_epoch(&self) -> Option<i64> {
+        Some(self.broker_epoch.load(Ordering::Relaxed)).filter(|epoch| *epoch >= 0)
+    }
+
+    /// The newest metadata, while the broker is stalled. Its shards may get no deltas then.
+    pub fn stalled_image(&self) -> MutexGuard<'_, Option<Arc<Image>>> {
+        self.stalled_image.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_broker_epoch(&self, epoch: Option<i64>) {
+        self.broker_epoch.store(epoch.unwrap_or(-1), Ordering::Relaxed);
+    }
+}

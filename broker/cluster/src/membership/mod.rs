@@ -1,0 +1,594 @@
+//! The broker's membership thread. It handles all communication with the controllers.
+//!
+//! The thread has its own ring and starts before the shards, so heartbeats continue while logs
+//! are being opened and while every shard is busy. It passes metadata to the shards as deltas.
+
+mod forwarding;
+pub mod handle;
+mod quorum;
+mod requests;
+mod surveyor;
+mod watchdog;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
+
+use ringlog_api::outcome::Failure;
+use ringlog_dirs::log_dirs::LogDirs;
+use ringlog_metadata::cluster::admission;
+use ringlog_metadata::cluster::admission::Applicant;
+use ringlog_metadata::cluster::balance::{self, Collector, Disks};
+use ringlog_metadata::cluster::directories::{Directories, is_cordoned};
+use ringlog_metadata::cluster::fitness::Fitness;
+use ringlog_metadata::cluster::membership::{Membership, Phase, Request};
+use ringlog_metadata::cluster::survey::Answers;
+use ringlog_metadata::topic_config::ConfigSources;
+use ringlog_metadata::{Delta, DeltaQueue, Image, TopicPartition};
+use ringlog_metrics::change_log::log_brokers;
+use ringlog_metrics::offline::{Cause, Offline};
+use ringlog_metrics::status::{ControllerStatus, SharedStatus};
+use ringlog_net::link::Link;
+use ringlog_net::own_controller::BrokerMessage;
+use ringlog_shard::buf::ReadBuf;
+use ringlog_shard::fs::DataDir;
+use ringlog_shard::{CloseReason, ConnId, Remote, Service, ShardId};
+use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
+use ringlog_wire::api::broker_registration::BrokerRegistrationResponse;
+use ringlog_wire::api::{broker_heartbeat, broker_registration};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use self::forwarding::Forwarding;
+use self::quorum::{OWN_CONTROLLER_POLL, Quorum};
+use self::requests::Requests;
+use self::surveyor::Surveyor;
+use self::watchdog::Watchdog;
+use crate::membership::handle::{Cluster, MembershipCore, MembershipMessage, Notice, TICK};
+
+/// How long a shutdown waits for the controller. If heartbeats do not get through, the broker is
+/// fenced by then.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// What the membership thread is started with.
+#[derive(Clone)]
+pub struct MembershipStart {
+    /// What the thread shares with the shards.
+    pub cluster: Arc<Cluster>,
+    /// The broker's id.
+    pub node_id: i32,
+    /// The number of shards.
+    pub shards: usize,
+    /// The id of the directory that has the broker's metadata.
+    pub directory: Uuid,
+    /// The ids of the log directories.
+    pub log_dirs: Vec<Uuid>,
+    /// The broker's static settings.
+    pub statics: BTreeMap<String, String>,
+    /// The cluster's id. If it is `None`, the controllers are asked for it.
+    pub cluster_id: Option<String>,
+    /// The status in which the thread records whether a controller can be reached.
+    pub status: Arc<SharedStatus>,
+    /// The directory that has the broker's metadata.
+    pub data: DataDir,
+    /// What decides whether the broker may register. `None` once that has been decided.
+    pub applicant: Option<Arc<Applicant>>,
+    /// Whether the thread only reports that decision, with the image, and never registers.
+    pub is_dry_run: bool,
+    /// What other brokers have told about their settings in earlier runs.
+    pub answers: Answers,
+    /// Whether a controller may have this broker's node id, because the node has or had both roles.
+    pub is_controller: bool,
+    /// Whether the broker has `--remote-storage`.
+    pub has_bucket: bool,
+    /// Gets the image by which the logs are to be opened, and why the broker has to stop.
+    pub reports: Sender<Result<Arc<Image>, String>>,
+}
+
+/// The running shards.
+struct Shards {
+    remote: Remote<Notice>,
+    offline: Arc<Offline>,
+    dirs: Arc<LogDirs>,
+    /// Present until the shards serve clients.
+    on_ready: Option<Box<dyn FnOnce() + Send>>,
+    /// The offset of the first image in which the broker was unfenced.
+    unfenced_offset: Option<i64>,
+    /// Whether the shards were told to stop. They get no more metadata.
+    are_stopping: bool,
+    usage: Collector,
+}
+
+impl Shards {
+    /// The log directories that take new replicas.
+    fn disks(&self, membership: &Membership) -> Option<Disks> {
+        let cordoned = membership.cordoned.as_deref().unwrap_or_default();
+        let open = self.dirs.open.iter().filter(|it| !it.is_down() && !cordoned.contains(&it.id));
+        Disks::together(open.map(|dir| dir.space.figures()).map(|it| Disks {
+            total_bytes: it.total_bytes as i64,
+            free_bytes: it.free_bytes as i64,
+        }))
+    }
+
+    fn broadcast(&self, notice: impl Fn() -> Notice) {
+        for it in 0..self.remote.shards() {
+            self.remote.post(ShardId(it as u16), notice());
+        }
+    }
+
+    fn stop(&mut self) {
+        if !std::mem::replace(&mut self.are_stopping, true) {
+            self.broadcast(|| Notice::Stop);
+        }
+    }
+
+    /// Lets the shards serve clients once they have applied an `image` in which the broker
+    /// `is_unfenced`.
+    fn begin_serving(&mut self, image: &Image, is_unfenced: bool, applied_offset: i64) {
+        self.unfenced_offset = self.unfenced_offset.or(is_unfenced.then_some(image.applied.offset));
+        if self.unfenced_offset.is_some_and(|offset| offset <= applied_offset)
+            && !self.are_stopping
+            && let Some(on_ready) = self.on_ready.take()
+        {
+            self.broadcast(|| Notice::Ready);
+            on_ready();
+        }
+    }
+}
+
+/// The state of the thread that talks to the controllers.
+pub struct MembershipThread {
+    start: MembershipStart,
+    quorum: Quorum,
+    membership: Membership,
+    heartbeats: Link,
+    /// The error of the last registration, so that each is logged once.
+    last_refusal: ErrorCode,
+    requests: Requests,
+    forwarding: Forwarding,
+    directories: Directories,
+    surveyor: Surveyor,
+    watchdog: Watchdog,
+    /// The newest committed metadata.
+    image: Arc<Image>,
+    /// The deltas since the image with which the logs were opened.
+    deltas: Option<DeltaQueue>,
+    /// The next delta for the shards.
+    unsent: Option<Arc<Delta>>,
+    shards: Option<Shards>,
+    /// Messages from shards that arrived before [`MembershipMessage::Serve`].
+    early: Vec<MembershipMessage>,
+    next_tick: Option<Instant>,
+    stop_at: Option<Instant>,
+    failure: Option<String>,
+}
+
+impl MembershipThread {
+    /// Builds a thread that will register the broker through `membership`.
+    pub fn new(start: MembershipStart, membership: Membership) -> MembershipThread {
+        let MembershipStart { node_id, directory, has_bucket, .. } = start;
+        let controllers = start.cluster.settings.controllers.clone();
+        let cluster_id = start.cluster_id.as_deref();
+        let status = Arc::clone(&start.status);
+        let identity = (node_id, directory);
+        let mut quorum =
+            Quorum::new(controllers, cluster_id, identity, start.is_controller, status);
+        quorum.own = start.cluster.resolver.own_controller().map(|own| own.address.clone());
+        MembershipThread {
+            quorum,
+            surveyor: Surveyor::new(node_id, start.data.clone(), start.answers.clone()),
+            watchdog: Watchdog::new(node_id, start.shards, start.log_dirs.len()),
+            directories: Directories::new(node_id, start.log_dirs.clone(), has_bucket),
+            start,
+            membership,
+            heartbeats: Link::to_controller("heartbeats", node_id),
+            last_refusal: ErrorCode::None,
+            requests: Requests::new(node_id),
+            forwarding: Forwarding::new(node_id),
+            image: Arc::new(Image::new("")),
+            deltas: None,
+            unsent: None,
+            shards: None,
+            early: Vec::new(),
+            next_tick: None,
+            stop_at: None,
+            failure: None,
+        }
+    }
+
+    fn links(&mut self) -> [&mut Link; 3] {
+        [&mut self.heartbeats, &mut self.requests.link, &mut self.forwarding.link]
+    }
+
+    /// The last metadata offset that every shard has applied.
+    fn applied_offset(&self) -> i64 {
+        self.deltas.as_ref().map_or(self.image.applied.offset, DeltaQueue::applied_offset)
+    }
+
+    fn metadata_received(&mut self, core: &mut MembershipCore, bytes: &[u8]) -> Result<(), String> {
+        let delta = self.quorum.received(core, bytes)?;
+        let active = self.quorum.reached.clone();
+        for link in self.links() {
+            link.set_destination(core, active.clone());
+        }
+        let Some(delta) = delta else { return Ok(()) };
+        self.image = Arc::clone(&delta.new);
+        // A changed setting may be a cordon.
+        self.watchdog.has_news |=
+            self.watchdog.has_problem() || !delta.changed_configs().is_empty();
+        // Do not log the old changes that a starting broker catches up with.
+        if self.deltas.is_some() {
+            log_brokers(&delta, self.start.node_id, self.stop_at.is_some());
+        }
+        for (topic, indexes) in delta.changed_topics() {
+            for &index in indexes {
+                self.directories.watch(TopicPartition { topic: topic.id, index });
+            }
+        }
+        if let Some(next) = self.deltas.as_mut().and_then(|deltas| deltas.publish(delta)) {
+            self.unsent = Some(next);
+        }
+        Ok(())
+    }
+
+    /// Decides whether the broker may register, as soon as it has the current metadata.
+    fn check_admission(&mut self) -> Result<(), String> {
+        let Some(applicant) = self.start.applicant.take_if(|_| self.quorum.is_caught_up()) else {
+            return Ok(());
+        };
+        admission::check(&self.image, &applicant)?;
+        if self.start.is_dry_run {
+            let _ = self.start.reports.send(Ok(Arc::clone(&self.image)));
+        }
+        Ok(())
+    }
+
+    fn heartbeat_received(
+        &mut self,
+        core: &mut MembershipCore,
+        bytes: &[u8],
+    ) -> Result<(), String> {
+        let Some(response) = self.heartbeats.received(core, bytes) else { return Ok(()) };
+        if *response.api == broker_heartbeat::API {
+            if let Some(response) = self.heartbeats.decode(core, &response) {
+                self.membership.heartbeat_answered(response);
+            }
+            return Ok(());
+        }
+        let response = self.heartbeats.decode::<_, BrokerRegistrationResponse>(core, &response);
+        let Some(response) = response else { return Ok(()) };
+        if let Some(last_broker_epoch) = self.membership.unvouched_epoch(&self.image)
+            && response.error_code.is_none()
+            && self.image.brokers.len() > 1
+        {
+            tracing::warn!(
+                last_broker_epoch,
+                "this broker did not stop cleanly, or its data directory was restored or \
+                 replaced: its replicas have to catch up before they may lead"
+            );
+        }
+        self.membership.registered(core.steady_ms(), &self.image, &response)?;
+        match (std::mem::replace(&mut self.last_refusal, response.error_code), response.error_code)
+        {
+            (_, ErrorCode::None) => {
+                tracing::info!(broker_epoch = response.broker_epoch, "registered")
+            }
+            (before, code) if before == code => {}
+            (_, ErrorCode::DuplicateBrokerRegistration) => tracing::warn!(
+                node_id = self.start.node_id,
+                "the controller still has a session for this node id: retrying. After a restart \
+                 that session ends within broker.session.timeout.ms (9 s by default)"
+            ),
+            (_, code) => tracing::warn!(%code, "the controller refuses the registration: retrying"),
+        }
+        Ok(())
+    }
+
+    /// Sends the registration or heartbeat that is due. Returns when the next one is.
+    fn poll_membership(&mut self, core: &mut MembershipCore) -> Instant {
+        let now_ms = core.steady_ms();
+        let applied = self.applied_offset();
+        let wait_ms = (self.membership.due_ms(&self.image, applied) - now_ms).max(0);
+        // Registering needs current metadata, so wait until the metadata log is caught up.
+        let is_informed = self.membership.epoch().is_some() || self.quorum.is_caught_up();
+        let is_informed = is_informed && !self.start.is_dry_run;
+        // The logs must not be opened by metadata that this node's controller is about to refuse.
+        let doubts = |it: &ControllerStatus| it.is_comparing || it.has_diverged;
+        if is_informed
+            && self.membership.epoch().is_none()
+            && self.start.status.lock().controller.as_ref().is_some_and(doubts)
+        {
+            return core.now() + OWN_CONTROLLER_POLL;
+        }
+        let link = &mut self.heartbeats;
+        let timeout = self.membership.timeout(&self.image);
+        if link.poll(core, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
+            match self.membership.request(now_ms, &self.image, applied) {
+                Request::Register(it) => {
+                    link.send(core, &broker_registration::API, timeout, |_| it)
+                }
+                Request::Heartbeat(it) => link.send(core, &broker_heartbeat::API, timeout, |_| it),
+            }
+        }
+        core.now() + Duration::from_millis(wait_ms as u64)
+    }
+
+    /// Finds the replicas that this broker has to give up or may take back.
+    fn poll_replicas(&mut self, core: &mut MembershipCore, is_tick: bool) {
+        let Some(shards) = &self.shards else { return };
+        let image = &self.image;
+        let start = &self.start;
+        let watchdog = &mut self.watchdog;
+        if !std::mem::take(&mut watchdog.has_news) && !is_tick {
+            return;
+        }
+        let offline = shards.offline.all();
+        if is_tick && shards.on_ready.is_none() && !shards.are_stopping {
+            let full = offline.iter().filter(|(_, cause)| **cause == Cause::DiskFull);
+            let full = full.filter_map(|(of, _)| shards.dirs.dir_of(*of)).collect();
+            watchdog.tick(core, &shards.dirs, image, &full);
+            shards.offline.set_fitness(watchdog.fitness());
+            start.status.lock().fitness = watchdog.fitness();
+        }
+        let sources = ConfigSources { image, statics: &start.statics, node_id: start.node_id };
+        let cordoned = shards.dirs.open.iter().filter(|dir| is_cordoned(sources, &dir.path));
+        self.membership.cordoned = Some(cordoned.map(|dir| dir.id).collect());
+        let fitness = watchdog.fitness();
+        let fit_brokers = watchdog.fit_brokers();
+        *start.cluster.stalled_image() = fitness.is_down().then(|| Arc::clone(image));
+        // Clients and new partitions avoid a fenced broker, but it can lead nothing. That is no
+        // loss if its disk has failed.
+        let mut partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
+        self.membership.stands_aside = fitness.is_down()
+            && (self.membership.stands_aside || !fit_brokers.is_empty())
+            && (fitness == Fitness::Failed
+                || !partitions.any(|it| it.isr.contains(&start.node_id)));
+        self.directories.set_fitness(core.steady_ms(), image, watchdog.of_dirs(), fit_brokers);
+        for of in offline.keys() {
+            self.directories.watch(*of);
+        }
+        let is_offline = |of| offline.contains_key(&of);
+        let dir_of = |of| shards.dirs.dir_of(of);
+        self.requests.directories =
+            self.directories.missing(core.steady_ms(), sources, is_offline, dir_of);
+    }
+
+    /// Takes a shard's part of the report for a controller that balances the cluster.
+    fn measured(&mut self, shard: usize, partitions: Vec<PartitionUsage>) {
+        let Some(shards) = &mut self.shards else { return };
+        let disks = shards.disks(&self.membership);
+        if let Some(report) = shards.usage.add(shard, self.start.shards, partitions, disks) {
+            self.membership.usage = Some(report);
+        }
+    }
+
+    /// The part of a turn that needs the shards.
+    fn poll_serving(&mut self, core: &mut MembershipCore, is_tick: bool) {
+        let applied_offset = self.applied_offset();
+        let outage = self.outage();
+        let (Some(shards), cluster) = (&mut self.shards, &self.start.cluster) else { return };
+        cluster.set_broker_epoch(self.membership.epoch());
+        if is_tick && !balance::is_active(&self.image) {
+            shards.usage = Collector::default();
+            let is_nearly_full = shards.disks(&self.membership).is_some_and(Disks::is_nearly_full);
+            self.membership.usage = Some(BrokerUsage { is_nearly_full, ..BrokerUsage::default() });
+        }
+        if let Some(delta) = self.unsent.take().filter(|_| !shards.are_stopping) {
+            shards.broadcast(|| Notice::Delta(Arc::clone(&delta)));
+        }
+        if let Some(holds) = self.surveyor.poll(core, cluster, &self.image, is_tick) {
+            shards.broadcast(|| Notice::Holds(Arc::clone(&holds)));
+        }
+        shards.begin_serving(&self.image, self.membership.is_unfenced(&self.image), applied_offset);
+        if let Some(epoch) = self.membership.epoch() {
+            self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
+        }
+        self.forwarding.expire(core, &shards.remote, outage.clone());
+        // A cordon takes effect only when a heartbeat has told the controller its directories.
+        let awaits_cordon = self.membership.changed_cordons(&self.image).is_some();
+        let effective_offset = if awaits_cordon { -1 } else { applied_offset };
+        self.forwarding.release(core.now(), &shards.remote, effective_offset);
+        self.forwarding.poll(core, &cluster.resolver, outage.is_none());
+    }
+
+    /// Why the broker has no active controller, if it has none.
+    fn outage(&self) -> Option<Failure> {
+        let status = self.start.status.lock();
+        let has_failed = status.final_failure().map(|_| Failure::ControllerFailed);
+        has_failed.or(status.controller_outage.as_ref().map(|_| Failure::NoController))
+    }
+
+    /// Fails if the broker is still starting, and no controller will ever unfence it. Also fails if
+    /// the metadata log of this node's controller has diverged.
+    fn check_own_controller(&self) -> Result<(), String> {
+        let is_starting = self.shards.as_ref().is_none_or(|shards| shards.on_ready.is_some());
+        let status = self.start.status.lock();
+        let diverged = status.controller.as_ref().filter(|it| it.has_diverged);
+        let failure = diverged.and_then(|it| it.problem.as_deref());
+        failure
+            .or(status.final_failure().filter(|_| is_starting))
+            .map_or(Ok(()), |why| Err(why.to_string()))
+    }
+
+    /// Whether the broker is to stop now.
+    fn is_over(&self, now: Instant) -> bool {
+        // When a whole cluster is stopped, the last nodes have no quorum left to ask.
+        let is_last = || self.start.is_controller && self.outage().is_some();
+        let is_late = self.stop_at.is_some_and(|at| at <= now || is_last());
+        let are_stopping = self.shards.as_ref().is_some_and(|shards| shards.are_stopping);
+        if is_late && !are_stopping {
+            tracing::warn!(
+                "the controller has not moved this broker's partitions: stopping anyway"
+            );
+        }
+        let is_applied = are_stopping || self.applied_offset() >= self.image.applied.offset;
+        is_late || (self.membership.may_stop(&self.image) && is_applied)
+    }
+
+    /// Begins a controlled shutdown.
+    fn shut_down(&mut self, now: Instant) {
+        self.membership.shut_down();
+        self.stop_at.get_or_insert(now + SHUTDOWN_TIMEOUT);
+        // Without a successor, nothing is gained by resigning first. The shards stop as leaders, so
+        // the writes in flight are still acknowledged.
+        if !self.membership.has_successor(&self.image) {
+            self.shards.iter_mut().for_each(Shards::stop);
+        }
+    }
+}
+
+impl Service for MembershipThread {
+    type Message = MembershipMessage;
+
+    fn start(&mut self, _: &mut MembershipCore) {}
+
+    fn accepted(&mut self, _: &mut MembershipCore, _: ConnId, _: usize, _: SocketAddr) -> bool {
+        false
+    }
+
+    fn received(&mut self, core: &mut MembershipCore, conn: ConnId, bytes: &[u8]) {
+        match &self.shards {
+            _ if self.failure.is_some() => {}
+            _ if self.quorum.link.owns(conn) => {
+                self.failure = self.metadata_received(core, bytes).err()
+            }
+            _ if self.heartbeats.owns(conn) => {
+                self.failure = self.heartbeat_received(core, bytes).err()
+            }
+            _ if self.surveyor.link.owns(conn) => self.surveyor.received(core, bytes),
+            _ if self.watchdog.owns(conn) => self.watchdog.received(core, conn, bytes),
+            Some(shards) if self.requests.link.owns(conn) => {
+                self.requests.received(core, &shards.remote, &self.start.cluster.placement, bytes)
+            }
+            Some(shards) => self.forwarding.received(core, &shards.remote, bytes),
+            None => {}
+        }
+    }
+
+    fn drained(&mut self, _: &mut MembershipCore, _: ConnId) {}
+
+    fn closed(&mut self, core: &mut MembershipCore, conn: ConnId, why: CloseReason) {
+        if self.surveyor.link.owns(conn) {
+            return drop(self.surveyor.link.closed(core.now(), why));
+        }
+        if self.watchdog.owns(conn) {
+            return self.watchdog.closed(core, conn, why);
+        }
+        // What was in flight on the other links is still queued, and is sent again.
+        let link = self.links().into_iter().find(|link| link.owns(conn));
+        match link {
+            Some(link) => drop(link.closed(core.now(), why)),
+            None => self.quorum.closed(core, why),
+        }
+    }
+
+    fn disk_done(
+        &mut self,
+        _: &mut MembershipCore,
+        _: u64,
+        _: io::Result<u32>,
+        _: Option<ReadBuf>,
+    ) {
+    }
+
+    fn message(&mut self, core: &mut MembershipCore, _: ShardId, message: MembershipMessage) {
+        match (message, &self.shards) {
+            (
+                MembershipMessage::Serve { shards: remote, offline, dirs, is_intact, on_ready },
+                _,
+            ) => {
+                // Nobody may hand partitions to this broker before it has been judged.
+                offline.set_fitness(Fitness::Doubtful);
+                let on_ready = Some(on_ready);
+                let unfenced_offset = None;
+                let shards = Shards {
+                    remote,
+                    offline,
+                    dirs,
+                    on_ready,
+                    unfenced_offset,
+                    are_stopping: false,
+                    usage: Collector::default(),
+                };
+                self.shards = Some(shards);
+                self.next_tick = None;
+                if self.membership.loaded(is_intact) {
+                    tracing::warn!(
+                        "records are missing from this broker's logs: its replicas have to catch \
+                         up before they may lead"
+                    );
+                    self.heartbeats.abort(core, None);
+                }
+                for it in std::mem::take(&mut self.early) {
+                    self.message(core, core.shard(), it);
+                }
+            }
+            (message, None) => self.early.push(message),
+            (MembershipMessage::DeltaApplied, _) => {
+                self.unsent = self.deltas.as_mut().and_then(DeltaQueue::shard_applied);
+            }
+            (MembershipMessage::Pulse { source, dir }, _) => self.watchdog.pulse(source, dir),
+            (MembershipMessage::ProbeFailed(dir, error), Some(shards)) => {
+                self.watchdog.probe_failed(&shards.dirs, dir, &error)
+            }
+            (MembershipMessage::Moved(of), _) => self.directories.watch(of),
+            (MembershipMessage::ChangeIsr(of, change), _) => {
+                self.requests.isr_changes.propose(of, change)
+            }
+            (MembershipMessage::LogEnd(end), _) => self.membership.note_log_end(end),
+            (MembershipMessage::Usage { shard, partitions }, _) => self.measured(shard, partitions),
+            (MembershipMessage::WantProducerIds(shard), _) => {
+                self.requests.wanting_ids.push_back(shard)
+            }
+            (MembershipMessage::Forward(request), Some(shards)) => {
+                let is_remote = self.quorum.active != self.quorum.own;
+                self.forwarding.push(core.now(), &shards.remote, request, is_remote)
+            }
+            (MembershipMessage::SurveySaved(result), _) => self.surveyor.saved(result),
+            (MembershipMessage::Fail(why), _) => _ = self.failure.get_or_insert(why),
+            (MembershipMessage::Stop, _) => self.shut_down(core.now()),
+        }
+    }
+
+    fn timer(&mut self, _: &mut MembershipCore) {}
+
+    fn turn_end(&mut self, core: &mut MembershipCore) {
+        let now = core.now();
+        if self.failure.is_none() {
+            let admitted = self.check_own_controller().and_then(|()| self.check_admission());
+            self.failure = admitted.and_then(|()| self.membership.observe(&self.image)).err();
+        }
+        if self.failure.is_some() || self.is_over(now) {
+            // Shards that are being started have to be stopped too.
+            if self.deltas.is_some() == self.shards.is_some() {
+                if let Some(why) = self.failure.take() {
+                    let _ = self.start.reports.send(Err(why));
+                }
+                self.shards.iter_mut().for_each(Shards::stop);
+                self.start.cluster.tell_own_controller(BrokerMessage::Stop);
+                core.stop();
+            }
+            return;
+        }
+        if self.membership.phase() == Phase::Loading && self.deltas.is_none() {
+            self.deltas = Some(DeltaQueue::new(self.start.shards, self.image.applied.offset));
+            let _ = self.start.reports.send(Ok(Arc::clone(&self.image)));
+        }
+        let is_tick = self.next_tick.is_none_or(|at| at <= now);
+        if is_tick {
+            self.next_tick = Some(now + TICK);
+        }
+        self.quorum.poll(core, &self.start.cluster.resolver);
+        self.poll_replicas(core, is_tick);
+        self.watchdog.poll(core, &self.start.cluster, &self.image);
+        self.poll_serving(core, is_tick);
+        let own = [Some(self.poll_membership(core)), self.quorum.deadline(), self.next_tick];
+        let own =
+            own.into_iter().chain([self.surveyor.link.deadline(), self.forwarding.deadline()]);
+        let deadlines = self.links().map(|link| link.deadline()).into_iter().chain(own);
+        let deadlines = deadlines.chain(self.watchdog.links().map(Link::deadline));
+        core.wake_at(deadlines.flatten().filter(|at| *at > now).min());
+    }
+}

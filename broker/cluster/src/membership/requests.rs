@@ -1,0 +1,138 @@
+//! The broker's own requests to the active controller: changes of in-sync replicas, producer ids,
+//! and replicas' directories.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use ringlog_metadata::placement::Placement;
+use ringlog_net::link::{Link, Response};
+use ringlog_net::resolver::Resolver;
+use ringlog_partition::replica::isr_changes::IsrChanges;
+use ringlog_shard::{Remote, ShardId};
+use ringlog_wire::api::allocate_producer_ids::{
+    self, AllocateProducerIdsRequest, AllocateProducerIdsResponse,
+};
+use ringlog_wire::api::alter_partition;
+use ringlog_wire::api::assign_replicas_to_dirs::{self, AssignReplicasToDirsRequest, Directory};
+
+use crate::membership::handle::{MembershipCore, Notice};
+
+/// How long a response may take. Every request here may be repeated.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pause before a request that the controller refused is retried, as in Kafka's brokers.
+pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The pending requests to the controller, and the connection that carries them.
+pub struct Requests {
+    pub link: Link,
+    pub isr_changes: IsrChanges,
+    /// The shards that wait for a block of producer ids.
+    pub wanting_ids: VecDeque<usize>,
+    pub directories: Vec<Directory>,
+    /// The API key of the last request, so that the APIs are served round-robin.
+    last_api: i16,
+}
+
+impl Requests {
+    pub fn new(node_id: i32) -> Requests {
+        Requests {
+            link: Link::to_controller("controller", node_id),
+            isr_changes: IsrChanges::default(),
+            wanting_ids: VecDeque::new(),
+            directories: Vec::new(),
+            last_api: 0,
+        }
+    }
+
+    /// Sends the next request, if there is one.
+    pub fn poll(
+        &mut self,
+        core: &mut MembershipCore,
+        resolver: &Resolver,
+        broker_id: i32,
+        broker_epoch: i64,
+    ) {
+        let kinds = [
+            (&alter_partition::API, self.isr_changes.is_empty()),
+            (&allocate_producer_ids::API, self.wanting_ids.is_empty()),
+            (&assign_replicas_to_dirs::API, self.directories.is_empty()),
+        ];
+        let waiting = kinds.into_iter().filter(|(_, is_empty)| !is_empty).map(|(api, _)| api);
+        let next = waiting.min_by_key(|api| (api.key <= self.last_api, api.key));
+        // The link stays connected when idle, because the process may run out of descriptors.
+        let (true, Some(api)) = (self.link.poll(core, resolver, true), next) else {
+            return;
+        };
+        self.last_api = api.key;
+        match *api {
+            alter_partition::API => self.link.send(core, api, TIMEOUT, |version| {
+                self.isr_changes.request(version, broker_id, broker_epoch)
+            }),
+            allocate_producer_ids::API => {
+                self.link.send(core, api, TIMEOUT, |_| AllocateProducerIdsRequest {
+                    broker_id,
+                    broker_epoch,
+                });
+            }
+            _ => self.link.send(core, api, TIMEOUT, |_| {
+                let directories = std::mem::take(&mut self.directories);
+                AssignReplicasToDirsRequest { broker_id, broker_epoch, directories }
+            }),
+        }
+    }
+
+    /// Takes bytes from the controller.
+    pub fn received(
+        &mut self,
+        core: &mut MembershipCore,
+        shards: &Remote<Notice>,
+        placement: &Placement,
+        bytes: &[u8],
+    ) {
+        if let Some(response) = self.link.received(core, bytes)
+            && self.apply(core, shards, placement, &response).is_none()
+        {
+            self.link.pause(core.now() + RETRY_PAUSE);
+        }
+    }
+
+    /// Applies the controller's response. Returns `None` if all or part of the request will be
+    /// retried.
+    fn apply(
+        &mut self,
+        core: &mut MembershipCore,
+        shards: &Remote<Notice>,
+        placement: &Placement,
+        response: &Response,
+    ) -> Option<()> {
+        match *response.api {
+            alter_partition::API => {
+                let refused = self.isr_changes.answered(&self.link.decode(core, response)?);
+                let is_done = refused.is_empty() && !self.isr_changes.has_unanswered();
+                for (of, change) in refused {
+                    let Some(shard) = placement.shard_of(of.topic, of.index) else { continue };
+                    shards.post(ShardId(shard as u16), Notice::IsrChangeRefused(of, change));
+                }
+                return is_done.then_some(());
+            }
+            allocate_producer_ids::API => {
+                let block: AllocateProducerIdsResponse = self.link.decode(core, response)?;
+                let first = block.producer_id_start;
+                let count = i64::from(block.producer_id_len);
+                let end = first
+                    .checked_add(count)
+                    .filter(|_| block.error_code.is_none() && first >= 0)?;
+                let shard = self.wanting_ids.pop_front()?;
+                shards.post(ShardId(shard as u16), Notice::ProducerIds(first..end));
+            }
+            // Directories are reported until the metadata shows them.
+            _ => {
+                drop(self.link.decode::<_, assign_replicas_to_dirs::AssignReplicasToDirsResponse>(
+                    core, response,
+                )?)
+            }
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,136 @@
+//! Carries the requests of the [`Survey`] to the other brokers, one broker at a time, and saves
+//! their answers in the data directory.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::Image;
+use ringlog_metadata::cluster::holds::Holds;
+use ringlog_metadata::cluster::survey::{Answers, SURVEY_FILE, Survey};
+use ringlog_net::link::{Destination, Link};
+use ringlog_shard::fs::DataDir;
+use ringlog_wire::Address;
+use ringlog_wire::api::describe_configs;
+
+use crate::membership::handle::{Cluster, MembershipCore, MembershipMessage, TICK};
+
+/// How long the surveyor waits for one broker before it asks the next one.
+const TURN: Duration = Duration::from_secs(5);
+
+/// The broker that is being asked.
+#[derive(Clone, Copy)]
+struct Turn {
+    broker: i32,
+    epoch: i64,
+    ends_at: Instant,
+}
+
+/// The survey, its connection and its file.
+pub struct Surveyor {
+    pub link: Link,
+    survey: Survey,
+    turn: Option<Turn>,
+    /// Whether an answer has arrived since the holds were last computed.
+    has_news: bool,
+    /// The holds that the shards have.
+    published: Arc<Holds>,
+    data: DataDir,
+    /// What the file holds, or is about to hold. `None` after a failed write.
+    saved: Option<Answers>,
+    is_saving: bool,
+    /// Whether the last write has failed. Only the first failure in a row is logged.
+    has_failed: bool,
+}
+
+impl Surveyor {
+    /// `answers` are those in the file in `data`.
+    pub fn new(node_id: i32, data: DataDir, answers: Answers) -> Surveyor {
+        Surveyor {
+            link: Link::to_broker("settings", node_id),
+            survey: Survey::new(node_id, answers.clone()),
+            turn: None,
+            has_news: true,
+            published: Arc::new(Holds::before_survey()),
+            data,
+            saved: Some(answers),
+            is_saving: false,
+            has_failed: false,
+        }
+    }
+
+    /// Goes on with the survey. Returns the holds for the shards if they have changed.
+    pub fn poll(
+        &mut self,
+        core: &mut MembershipCore,
+        cluster: &Cluster,
+        image: &Image,
+        is_tick: bool,
+    ) -> Option<Arc<Holds>> {
+        let is_due = std::mem::take(&mut self.has_news) || is_tick;
+        if is_due && self.turn.is_none_or(|turn| turn.ends_at <= core.now()) {
+            self.begin_turn(core, &cluster.settings.listener, image);
+        }
+        if let (true, Some(turn)) =
+            (self.link.poll(core, &cluster.resolver, self.turn.is_some()), self.turn)
+        {
+            self.link.send(core, &describe_configs::API, TURN, |_| Survey::request(turn.broker));
+        }
+        if !is_due {
+            return None;
+        }
+        self.save(core);
+        let holds = self.survey.holds(core.steady_ms(), image);
+        (holds != *self.published).then(|| {
+            self.published = Arc::new(holds);
+            Arc::clone(&self.published)
+        })
+    }
+
+    fn begin_turn(&mut self, core: &mut MembershipCore, listener: &str, image: &Image) {
+        let chosen = self.survey.choose(core.steady_ms(), image);
+        let endpoint = chosen.and_then(|broker| broker.endpoint(listener));
+        let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
+        let ends_at = core.now() + TURN;
+        self.turn = chosen.map(|it| Turn { broker: it.id, epoch: it.epoch, ends_at });
+        let to =
+            address.zip(chosen).map(|(at, it)| Destination::node(at, &image.cluster_id, it.id));
+        self.link.set_destination(core, to);
+    }
+
+    /// Takes bytes from the broker that is being asked.
+    pub fn received(&mut self, core: &mut MembershipCore, bytes: &[u8]) {
+        let Some(response) = self.link.received(core, bytes) else { return };
+        let answer = self.turn.zip(self.link.decode(core, &response));
+        if answer.is_some_and(|(turn, it)| self.survey.answered(turn.broker, turn.epoch, &it)) {
+            self.turn = None;
+            self.has_news = true;
+        } else {
+            self.link.pause(core.now() + TICK);
+        }
+    }
+
+    fn save(&mut self, core: &mut MembershipCore) {
+        let answers = self.survey.answers();
+        if self.is_saving || self.saved.as_ref() == Some(answers) {
+            return;
+        }
+        self.saved = Some(answers.clone());
+        self.is_saving = true;
+        let data = self.data.clone();
+        let text = answers.render();
+        core.blocking(Box::new(move || {
+            MembershipMessage::SurveySaved(data.replace(SURVEY_FILE, text.as_bytes()))
+        }));
+    }
+
+    /// A write of the file has ended. One that has failed is repeated at the next tick.
+    pub fn saved(&mut self, result: io::Result<()>) {
+        if let (Err(error), false) = (&result, self.has_failed) {
+            tracing::warn!(%error, "{SURVEY_FILE} cannot be written: retrying");
+        }
+        self.is_saving = false;
+        self.has_failed = result.is_err();
+        self.saved.take_if(|_| result.is_err());
+    }
+}

@@ -1,0 +1,225 @@
+//! Finds out whether this broker [can write](Fitness) to each of its log directories, and if not,
+//! which other brokers can.
+//!
+//! The other brokers are asked directly, with DescribeLogDirs, so this also works under Apache
+//! controllers. An Apache broker counts as fit if it answers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringlog_dirs::blocking::disk_error;
+use ringlog_dirs::log_dirs::{DOWN, LogDirs};
+use ringlog_metadata::Image;
+use ringlog_metadata::cluster::directories::FitBrokers;
+use ringlog_metadata::cluster::fitness::{Fitness, Symptoms};
+use ringlog_net::link::{Destination, Link};
+use ringlog_partition::datadir::RESERVE;
+use ringlog_shard::fs::DataDir;
+use ringlog_shard::{CloseReason, ConnId, Queue};
+use ringlog_storage::DiskErrorKind;
+use ringlog_storage::checkpoint::meta::META_PROPERTIES;
+use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
+use ringlog_wire::{Address, Uuid};
+
+use crate::membership::handle::{Cluster, MembershipCore, MembershipMessage, TICK};
+
+/// A broker that takes longer to answer does not count as fit.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Another broker that is being asked.
+struct Peer {
+    link: Link,
+    is_fit: bool,
+    unfit_dirs: Vec<Uuid>,
+}
+
+/// What is known about one log directory.
+struct Disk {
+    symptoms: Symptoms,
+    is_probing: bool,
+    fitness: Fitness,
+}
+
+/// The fitness of this broker and of the others.
+pub struct Watchdog {
+    node_id: i32,
+    /// By log directory.
+    disks: Vec<Disk>,
+    /// The number under which a disk's probe sends its pulses. The shards have the lower ones.
+    probe: usize,
+    peers: BTreeMap<i32, Peer>,
+    /// Whether more partitions may be ready to be handed over before the next tick.
+    pub has_news: bool,
+}
+
+impl Watchdog {
+    pub fn new(node_id: i32, shards: usize, dirs: usize) -> Watchdog {
+        let symptoms = || Symptoms::new(shards + 1);
+        let disk = |_| Disk { symptoms: symptoms(), is_probing: false, fitness: Fitness::Fit };
+        let disks = (0..dirs).map(disk).collect();
+        Watchdog { node_id, disks, probe: shards, peers: BTreeMap::new(), has_news: false }
+    }
+
+    /// The fitness of each log directory.
+    pub fn of_dirs(&self) -> impl Iterator<Item = Fitness> {
+        self.disks.iter().map(|disk| disk.fitness)
+    }
+
+    /// The broker is as fit as its best directory.
+    pub fn fitness(&self) -> Fitness {
+        self.of_dirs().min_by_key(|it| *it as i8).unwrap_or_default()
+    }
+
+    /// Whether any directory cannot be written.
+    pub fn has_problem(&self) -> bool {
+        self.of_dirs().any(|it| it.problem().is_some())
+    }
+
+    /// Takes a pulse from a shard or from a probe.
+    pub fn pulse(&mut self, source: usize, dir: usize) {
+        self.disks[dir].symptoms.pulse(source);
+        self.disks[dir].is_probing &= source != self.probe;
+    }
+
+    /// A probe has met an error of the disk.
+    pub fn probe_failed(&mut self, dirs: &LogDirs, dir: usize, error: &io::Error) {
+        self.disks[dir].is_probing = false;
+        if self.disks[dir].symptoms.error(self.probe) {
+            tracing::warn!(dir = dirs.open[dir].path, %error, "a probe of the disk has failed");
+        }
+    }
+
+    /// Judges this broker, and probes its disks. `full` has the directories in which a log has
+    /// failed for lack of space. Call it once a second.
+    pub fn tick(
+        &mut self,
+        core: &mut MembershipCore,
+        dirs: &Arc<LogDirs>,
+        image: &Image,
+        full: &BTreeSet<usize>,
+    ) {
+        let before = self.fitness();
+        // An idle broker writes nothing if no other broker or disk could take its place.
+        let writes = image.brokers.len() > 1 || dirs.are_several();
+        for (dir, (disk, log_dir)) in self.disks.iter_mut().zip(&dirs.open).enumerate() {
+            disk.fitness = disk.symptoms.tick(log_dir.space.is_full() || full.contains(&dir));
+            log_dir.set_fit(disk.fitness == Fitness::Fit);
+            // Without the probe, a disk that has nothing to write would look fit.
+            if !std::mem::replace(&mut disk.is_probing, true) {
+                let dirs = Arc::clone(dirs);
+                let source = self.probe;
+                let job = Box::new(move || match probe(&dirs.open[dir].data, writes) {
+                    Err(error) if !is_shortage(&error) => {
+                        MembershipMessage::ProbeFailed(dir, error)
+                    }
+                    _ => MembershipMessage::Pulse { source, dir },
+                });
+                core.blocking_on_disk(log_dir.disk, Queue::Unordered, job);
+            }
+        }
+        let fitness = self.fitness();
+        match fitness.problem() {
+            same if same == before.problem() => {}
+            Some(why) => tracing::warn!(
+                why,
+                "this broker cannot write: it hands its partitions to the replicas that can"
+            ),
+            None => tracing::info!("this broker can write again"),
+        }
+        // If all directories are stalled, the cause may be a shard, and none is worse than another.
+        for (own, log_dir) in self.of_dirs().zip(&dirs.open) {
+            let is_down = own.is_down() && !fitness.is_down();
+            let dir = &log_dir.path;
+            match (log_dir.set_down(is_down), is_down) {
+                (true, true) => tracing::error!(dir, "a log directory is offline: {DOWN}"),
+                (true, false) => tracing::info!(dir, "a log directory takes records again"),
+                (false, _) => {}
+            }
+        }
+    }
+
+    /// Asks each other broker once a second, for as long as this one cannot write.
+    pub fn poll(&mut self, core: &mut MembershipCore, cluster: &Cluster, image: &Image) {
+        let asks = self.has_problem();
+        if asks {
+            let new = || Peer {
+                link: Link::to_broker("fitness", self.node_id),
+                is_fit: false,
+                unfit_dirs: Vec::new(),
+            };
+            for id in image.brokers.keys().filter(|id| **id != self.node_id) {
+                self.peers.entry(*id).or_insert_with(new);
+            }
+        }
+        self.peers.retain(|id, Peer { link, is_fit, .. }| {
+            let broker = image.brokers.get(id).filter(|it| asks && it.is_active());
+            let endpoint = broker.and_then(|it| it.endpoint(&cluster.settings.listener));
+            let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
+            link.set_destination(
+                core,
+                address.map(|at| Destination::node(at, &image.cluster_id, *id)),
+            );
+            *is_fit &= endpoint.is_some();
+            if link.poll(core, &cluster.resolver, endpoint.is_some()) {
+                link.send(core, &describe_log_dirs::API, TIMEOUT, |_| {
+                    DescribeLogDirsRequest::default()
+                });
+            }
+            asks || !link.is_down()
+        });
+    }
+
+    /// The other brokers whose last answer was that they can write.
+    pub fn fit_brokers(&self) -> FitBrokers {
+        let fit = self.peers.iter().filter(|(_, peer)| peer.is_fit);
+        fit.map(|(id, peer)| (*id, peer.unfit_dirs.clone())).collect()
+    }
+
+    /// The links to the other brokers.
+    pub fn links(&self) -> impl Iterator<Item = &Link> {
+        self.peers.values().map(|peer| &peer.link)
+    }
+
+    /// Whether `conn` belongs to one of those links.
+    pub fn owns(&self, conn: ConnId) -> bool {
+        self.links().any(|link| link.owns(conn))
+    }
+
+    /// Takes bytes from another broker.
+    pub fn received(&mut self, core: &mut MembershipCore, conn: ConnId, bytes: &[u8]) {
+        let Some(peer) = self.peers.values_mut().find(|it| it.link.owns(conn)) else { return };
+        let Some(response) = peer.link.received(core, bytes) else { return };
+        let answer = peer.link.decode::<_, DescribeLogDirsResponse>(core, &response);
+        let is_fit = answer.as_ref().is_some_and(|it| Fitness::of_code(it.fitness) == Fitness::Fit);
+        self.has_news |= is_fit != std::mem::replace(&mut peer.is_fit, is_fit);
+        peer.unfit_dirs = answer.unwrap_or_default().unfit_dirs;
+        peer.link.pause(core.now() + TICK);
+    }
+
+    /// The connection to another broker has ended.
+    pub fn closed(&mut self, core: &mut MembershipCore, conn: ConnId, why: CloseReason) {
+        if let Some(peer) = self.peers.values_mut().find(|it| it.link.owns(conn)) {
+            peer.link.closed(core.now(), why);
+            peer.is_fit = false;
+        }
+    }
+}
+
+/// Reads a block from a log directory's disk, and if it `writes`, writes one too. This blocks.
+fn probe(data: &DataDir, writes: bool) -> io::Result<()> {
+    // The read also keeps the reserve from being created where a disk was unmounted.
+    data.forget(META_PROPERTIES)?;
+    data.read_at(META_PROPERTIES, 0, &mut [0])?;
+    if writes {
+        data.write_at(RESERVE, 0, &[0])?;
+        data.write_back(RESERVE)?;
+    }
+    Ok(())
+}
+
+/// Whether an error can also occur on a disk that works.
+fn is_shortage(error: &io::Error) -> bool {
+    matches!(disk_error(error).kind, DiskErrorKind::NoSpace | DiskErrorKind::NoDescriptors)
+}

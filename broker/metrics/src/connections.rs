@@ -1,0 +1,37 @@
+//! The metrics of clients' connections, by listener and by the software that they name (KIP-511).
+
+use std::collections::BTreeMap;
+
+use crate::snapshot::{Figures, ListenerFigures};
+use crate::text::{Kind, Text};
+
+/// The sums of all shards for each listener.
+pub(crate) fn by_listener<'a>(
+    shards: impl Iterator<Item = &'a Figures>,
+) -> BTreeMap<String, ListenerFigures> {
+    let mut sums = BTreeMap::<String, ListenerFigures>::new();
+    for (name, figures) in shards.flat_map(|shard| &shard.connections.by_listener) {
+        let sum = sums.entry(name.clone()).or_default();
+        sum.opened += figures.opened;
+        sum.closed += figures.closed;
+    }
+    sums
+}
+
+/// Writes the open connections. Each shard comes with its label.
+pub(crate) fn report(text: &mut Text, shards: &[(&str, &Figures)]) {
+    let help = "Connections, by the shard that serves them and by their client's software.";
+    text.family("kafka_server_socketservermetrics_connections", Kind::Gauge, help);
+    for (shard, figures) in shards {
+        for ((name, version), count) in &figures.connections.by_software {
+            let software =
+                [("client_software_name", &**name), ("client_software_version", version)];
+            text.sample(&[&[("networkprocessor", *shard)], &software[..]].concat(), count);
+        }
+    }
+    let help = "Connections, by listener.";
+    text.family("kafka_server_socketservermetrics_connection_count", Kind::Untyped, help);
+    for (name, it) in by_listener(shards.iter().map(|(_, figures)| *figures)) {
+        text.sample(&[("listener", &name)], it.opened - it.closed);
+    }
+}

@@ -1,0 +1,57 @@
+//! What operators see of a node: its metrics, the facts that `/health` judges, and its log.
+//!
+//! | modules | what they have |
+//! |--|--|
+//! | [`counters`], [`histogram`], [`snapshot`] | the figures of a shard |
+//! | [`report`], [`text`] and one module for each subject | the text of `/metrics` |
+//! | [`status`], [`offline`], [`outcomes`], [`refusals`], [`waits`] | the inputs of `/health` |
+//! | [`loggers`], [`limiter`], [`change_log`], [`login_events`] | log levels and log lines |
+//!
+//! Each shard keeps its own counters. On a scrape, the HTTP thread collects a copy from each shard
+//! and renders the copies in Prometheus' format.
+//!
+//! ```text
+//! shard: Counters ──Query::Snapshot──► Snapshot ──► HTTP thread: report ──► text
+//! ```
+//!
+//! Invariants: a counter is a plain number that only its shard touches. A request costs a few
+//! additions and no clock call. The clock is read once at the end of a turn, for all responses that
+//! leave then. Named limits bound the number of series.
+#![forbid(unsafe_code)]
+
+mod backups;
+pub mod bucket;
+pub mod change_log;
+pub mod clocks;
+mod connections;
+pub mod counters;
+mod exporter_names;
+pub mod groups;
+pub mod histogram;
+pub mod internal_errors;
+pub mod limiter;
+mod log_dirs;
+pub mod loggers;
+pub mod login_events;
+pub mod offline;
+pub mod outcomes;
+mod query;
+pub mod quorum;
+pub mod recent;
+pub mod refusals;
+pub mod replication;
+pub mod report;
+pub mod share_state;
+pub mod shares;
+pub mod snapshot;
+pub mod status;
+pub mod text;
+pub mod tier;
+pub mod tier_reads;
+mod tls;
+pub mod waits;
+
+pub use counters::{Closed, Counters, DiskBegun, DiskKindOf, Refused, TopicCounters};
+pub use histogram::Histogram;
+pub use query::Query;
+pub use snapshot::{Detail, PartitionFigures, Snapshot, TopicFigures, Totals};

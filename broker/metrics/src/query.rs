@@ -1,0 +1,21 @@
+//! How other threads get the figures of a shard.
+
+use std::sync::mpsc::Sender;
+
+use crate::groups::GroupQuery;
+use crate::snapshot::{Detail, Snapshot, Totals};
+
+/// A question for a shard. The sender may stop waiting for the answer.
+pub enum Query {
+    /// Asks for the figures of `/health` or `/metrics`.
+    Snapshot {
+        /// Which figures are needed.
+        detail: Detail,
+        /// Gets the answer.
+        to: Sender<Snapshot>,
+    },
+    /// Asks for the figures of the console's charts.
+    Totals(Sender<Totals>),
+    /// Asks for a part of the metrics of groups.
+    Groups(Box<GroupQuery>),
+}

@@ -1,0 +1,132 @@
+//! The metrics that Kafka reports as rates, averages and quantiles of the recent past. Ringlog's
+//! shards only count, so these are computed from the counters at earlier scrapes.
+//!
+//! Invariant: "recent" is the time since a scrape that lies at least [`SAMPLE_TIME`] back, or since
+//! the start. With frequent scrapes that is 30 to 60 seconds, as in Kafka.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ringlog_wire::api;
+
+use super::{Histogram, Snapshot, connections};
+use crate::quorum::QuorumFigures;
+use crate::snapshot::ListenerFigures;
+use crate::status::ProcessStatus;
+use crate::text::{Kind, Text};
+
+/// The default of Kafka's `metrics.sample.window.ms`.
+const SAMPLE_TIME: Duration = Duration::from_secs(30);
+/// The quantiles of Kafka's histograms, with the labels that the exporter's rules give them.
+const QUANTILES: [(&str, f64); 6] = [
+    ("0.50", 0.5),
+    ("0.75", 0.75),
+    ("0.95", 0.95),
+    ("0.98", 0.98),
+    ("0.99", 0.99),
+    ("0.999", 0.999),
+];
+
+/// The counters at one scrape.
+#[derive(Clone, Default)]
+struct Sample {
+    latencies: BTreeMap<&'static str, Histogram>,
+    listeners: BTreeMap<String, ListenerFigures>,
+    quorum: Option<QuorumFigures>,
+}
+
+impl Sample {
+    fn of(snapshots: &[Snapshot], status: &ProcessStatus) -> Sample {
+        let shards = || snapshots.iter().filter_map(|shard| shard.figures.as_deref());
+        let mut latencies = BTreeMap::new();
+        for api in api::API_LIST {
+            let mut sum = Histogram::default();
+            for shard in shards() {
+                sum.add(&shard.apis[api.key as usize].latency);
+            }
+            latencies.extend((sum.count() > 0).then_some((api.name, sum)));
+        }
+        let quorum = status.controller.as_ref().map(|it| it.figures);
+        Sample { latencies, listeners: connections::by_listener(shards()), quorum }
+    }
+}
+
+/// The counters at two earlier scrapes, each with its time.
+pub struct Recent {
+    older: (Instant, Sample),
+    newer: (Instant, Sample),
+}
+
+impl Recent {
+    /// The state at the start of the process, when all counters are 0.
+    pub fn new(started: Instant) -> Recent {
+        Recent { older: (started, Sample::default()), newer: (started, Sample::default()) }
+    }
+
+    /// Renders these metrics for a scrape that has collected `snapshots` from all shards.
+    pub fn page(&mut self, now: Instant, snapshots: &[Snapshot], status: &ProcessStatus) -> String {
+        let sample = Sample::of(snapshots, status);
+        if now >= self.newer.0 + SAMPLE_TIME {
+            self.older = std::mem::replace(&mut self.newer, (now, sample.clone()));
+        }
+        let (since, before) = &self.older;
+        let seconds = now.saturating_duration_since(*since).as_secs_f64().max(1.0);
+        let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
+        let mut text = Text::default();
+        latencies(&mut text, &sample, before);
+        listeners(&mut text, &sample, before, rate);
+        if let Some(quorum) = sample.quorum {
+            metadata_log(&mut text, quorum, before.quorum.unwrap_or_default(), rate);
+        }
+        text.finish()
+    }
+}
+
+fn latencies(text: &mut Text, now: &Sample, before: &Sample) {
+    const TOTAL: &str = "kafka_network_requestmetrics_totaltimems";
+    let help = "Recent quantiles of the milliseconds from reading a request to answering it.";
+    text.family(TOTAL, Kind::Untyped, help);
+    let none = Histogram::default();
+    for (request, histogram) in &now.latencies {
+        let earlier = before.latencies.get(request).unwrap_or(&none);
+        for (label, share) in QUANTILES {
+            let labels = [("request", *request), ("quantile", label)];
+            text.sample(&labels, histogram.quantile_ms(earlier, share));
+        }
+    }
+    // Nearly all of that time is a wait for a disk, a replica or new records, which Kafka calls the
+    // remote time.
+    text.repeat(TOTAL, "kafka_network_requestmetrics_remotetimems");
+}
+
+fn listeners(text: &mut Text, now: &Sample, before: &Sample, rate: impl Fn(u64, u64) -> f64) {
+    let mut family = |name, help, count: fn(&ListenerFigures) -> u64| {
+        text.family(name, Kind::Gauge, help);
+        for (listener, figures) in &now.listeners {
+            let earlier = before.listeners.get(listener).map_or(0, count);
+            text.sample(&[("listener", listener)], rate(count(figures), earlier));
+        }
+    };
+    let help = "Connections that were accepted recently, per second.";
+    family("kafka_server_socketservermetrics_connection_creation_rate", help, |it| it.opened);
+    let help = "Connections that have ended recently, per second.";
+    family("kafka_server_socketservermetrics_connection_close_rate", help, |it| it.closed);
+}
+
+fn metadata_log(
+    text: &mut Text,
+    now: QuorumFigures,
+    before: QuorumFigures,
+    rate: impl Fn(u64, u64) -> f64,
+) {
+    let help = "Metadata records that this node has recently appended as the leader, per second.";
+    let appended = rate(now.appended, before.appended);
+    text.gauge("kafka_server_raftmetrics_append_records_rate", help, appended);
+    let help = "Metadata records that it has recently fetched from the leader, per second.";
+    let fetched = rate(now.fetched, before.fetched);
+    text.gauge("kafka_server_raftmetrics_fetch_records_rate", help, fetched);
+    let help = "The recent average of the milliseconds until a metadata record is committed. It is \
+                NaN if this node has appended none.";
+    let average = rate(now.commit_ms, before.commit_ms) / rate(now.commits, before.commits);
+    text.gauge("kafka_server_raftmetrics_commit_latency_avg", help, average);
+}

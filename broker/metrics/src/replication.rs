@@ -1,0 +1,144 @@
+//! The metrics of leaders and followers, under the names of Kafka's JMX exporter.
+
+use ringlog_partition::replica::Partition;
+use ringlog_storage::Memory;
+
+use crate::snapshot::{PartitionFigures, ReplicaCounts};
+use crate::text::{Kind, Row, Text};
+
+/// One shard's figures. The counters run all the time; the gauges are filled for a snapshot.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReplicationFigures {
+    /// Bytes of records fetched from leaders.
+    pub bytes_in: u64,
+    /// Bytes of records sent to followers.
+    pub bytes_out: u64,
+    /// The part of `bytes_out` that was pushed over peer links.
+    pub bytes_pushed: u64,
+    /// The peer links that are open to leaders now.
+    pub links: u64,
+    /// Connections to leaders that have failed while they had partitions.
+    pub connection_failures: u64,
+    /// Times that records from a leader arrived with a wrong checksum.
+    pub damaged_transfers: u64,
+    /// Damaged places in segments that were repaired.
+    pub repairs: u64,
+    /// Attempts at such a repair that have failed.
+    pub repairs_failed: u64,
+    /// Times that a follower's fetch or stream has looked at a partition led here.
+    pub partition_reads: u64,
+    /// Times that the ISR of a partition led here became smaller.
+    pub isr_shrinks: u64,
+    /// Times that the ISR of a partition led here became larger.
+    pub isr_expands: u64,
+    /// Proposals for an ISR that the controller has refused.
+    pub isr_refusals: u64,
+    /// Partitions of the cluster that have no leader; shard 0 counts them.
+    pub leaderless: u64,
+    /// The partitions that this shard leads.
+    pub leaders: u64,
+    under_replicated: u64,
+    under_min_isr: u64,
+    at_min_isr: u64,
+    lag_max: u64,
+}
+
+impl ReplicationFigures {
+    /// Adds an open replica to the gauges.
+    pub fn add<M: Memory>(&mut self, partition: &Partition<M>) {
+        self.leaders += u64::from(partition.is_leader());
+        self.under_replicated += u64::from(partition.followers().iter().any(|it| !it.is_in_sync));
+        self.under_min_isr += u64::from(partition.is_under_min_isr());
+        self.at_min_isr += u64::from(ReplicaCounts::of(partition).is_some_and(|it| it.is_at_min()));
+        self.lag_max = self.lag_max.max(partition.follower_lag());
+    }
+}
+
+impl ReplicaCounts {
+    /// The counts of a partition, if this broker leads it.
+    pub fn of<M: Memory>(partition: &Partition<M>) -> Option<ReplicaCounts> {
+        let all = 1 + partition.followers().len();
+        let in_sync = 1 + partition.followers().iter().filter(|it| it.is_in_sync).count();
+        let needed = partition.rules.min_isr.min(all);
+        partition.is_leader().then_some(ReplicaCounts { all, in_sync, needed })
+    }
+
+    fn is_at_min(&self) -> bool {
+        self.in_sync == self.needed
+    }
+}
+
+/// The metrics of each replica. As in Kafka, they are 0 on a follower.
+#[rustfmt::skip]
+const OF_PARTITIONS: [Row<ReplicaCounts>; 4] = [
+    ("kafka_cluster_partition_replicascount", Kind::Gauge,
+     "The partition's replicas, on its leader.", |it| it.all as u64),
+    ("kafka_cluster_partition_insyncreplicascount", Kind::Gauge,
+     "Its replicas that are in sync, on its leader.", |it| it.in_sync as u64),
+    ("kafka_cluster_partition_atminisr", Kind::Gauge,
+     "1 on its leader if exactly min.insync.replicas are in sync.", |it| it.is_at_min().into()),
+    ("kafka_cluster_partition_underminisr", Kind::Gauge,
+     "1 on its leader if fewer are in sync.", |it| (it.in_sync < it.needed).into()),
+];
+
+/// Writes the metrics of these replicas.
+pub(crate) fn report_each(text: &mut Text, partitions: &[&PartitionFigures]) {
+    for (name, kind, help, figure) in OF_PARTITIONS {
+        text.family(name, kind, help);
+        for it in partitions {
+            let labels = [("topic", &*it.topic.name), ("partition", &it.index.to_string())];
+            text.sample(&labels, it.replicas.as_ref().map_or(0, figure));
+        }
+    }
+}
+
+/// The metrics that are sums over the shards.
+#[rustfmt::skip]
+const SUMS: [Row<ReplicationFigures>; 17] = [
+    ("kafka_server_replicamanager_leadercount", Kind::Gauge,
+     "Partitions led here.", |it| it.leaders),
+    ("kafka_server_replicamanager_underreplicatedpartitions", Kind::Gauge,
+     "Partitions led here with fewer replicas in sync than they have.", |it| it.under_replicated),
+    ("kafka_server_replicamanager_underminisrpartitioncount", Kind::Gauge,
+     "Partitions led here with fewer in sync than min.insync.replicas.", |it| it.under_min_isr),
+    ("kafka_server_replicamanager_atminisrpartitioncount", Kind::Gauge,
+     "Partitions led here with exactly min.insync.replicas in sync.", |it| it.at_min_isr),
+    ("ringlog_cluster_offline_partitions", Kind::Gauge,
+     "Partitions of the cluster without a leader.", |it| it.leaderless),
+    ("kafka_server_replicamanager_isrshrinks_total", Kind::Counter,
+     "Times that a partition led here lost an in-sync replica.", |it| it.isr_shrinks),
+    ("kafka_server_replicamanager_isrexpands_total", Kind::Counter,
+     "Times that a partition led here gained an in-sync replica.", |it| it.isr_expands),
+    ("kafka_server_replicamanager_failedisrupdates_total", Kind::Counter,
+     "Changes of in-sync replicas that the controller refused.", |it| it.isr_refusals),
+    ("kafka_server_brokertopicmetrics_replicationbytesin_total", Kind::Counter,
+     "Bytes of records fetched from leaders.", |it| it.bytes_in),
+    ("kafka_server_brokertopicmetrics_replicationbytesout_total", Kind::Counter,
+     "Bytes of records sent to followers.", |it| it.bytes_out),
+    ("ringlog_replication_partition_reads_total", Kind::Counter,
+     "Partition reads for followers, including repeats while a fetch waits.",
+     |it| it.partition_reads),
+    ("ringlog_replication_pushed_bytes_total", Kind::Counter,
+     "Bytes of records sent to followers over peer links.", |it| it.bytes_pushed),
+    ("ringlog_replication_links", Kind::Gauge,
+     "Peer links that are open from this broker to leaders.", |it| it.links),
+    ("ringlog_replication_connection_failures_total", Kind::Counter,
+     "Times that a connection to a leader broke, stalled or carried invalid bytes.",
+     |it| it.connection_failures),
+    ("ringlog_replication_damaged_transfers_total", Kind::Counter,
+     "Times that records from a leader arrived with a wrong checksum and were refused.",
+     |it| it.damaged_transfers),
+    ("ringlog_repairs_total", Kind::Counter,
+     "Damaged places in segments that were repaired from another replica.", |it| it.repairs),
+    ("ringlog_repairs_failed_total", Kind::Counter,
+     "Attempts to repair a damaged segment that failed.", |it| it.repairs_failed),
+];
+
+/// Writes the figures of all shards.
+pub(crate) fn report(text: &mut Text, shards: &[ReplicationFigures]) {
+    text.sums(&SUMS, shards);
+    let help = "The most records by which a follower here is behind its leader's high watermark.";
+    let lag = shards.iter().map(|it| it.lag_max).max().unwrap_or(0);
+    text.family("kafka_server_replicafetchermanager_maxlag", Kind::Gauge, help);
+    text.sample(&[("clientid", "Replica")], lag);
+}

@@ -1,0 +1,252 @@
+//! What the process knows about itself outside its shards. `/health` and `/metrics` read it, also
+//! before the shards run.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ringlog_controller::decisions::Balancing;
+use ringlog_metadata::cluster::fitness::Fitness;
+use ringlog_shard::Backend;
+use ringlog_wire::api::quorum::SharedCommit;
+
+use crate::quorum::QuorumFigures;
+use crate::refusals::RefusalFigures;
+
+/// The broker cannot reach an active controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ControllerOutage {
+    /// The address of the controller that was tried last.
+    pub last_tried: String,
+    /// What went wrong with that controller.
+    pub why: String,
+}
+
+/// How far a starting broker is with opening its logs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OpeningProgress {
+    /// How many logs the broker has.
+    pub logs: usize,
+    /// How many of them are open, or have failed to open.
+    pub logs_done: usize,
+    /// How many bytes of their files were read so far.
+    pub bytes_read: u64,
+}
+
+/// The state of this node's controller.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ControllerStatus {
+    /// Whether the controller runs, and the process has no broker.
+    pub is_alone: bool,
+    /// Whether it is the active controller.
+    pub is_active: bool,
+    /// Whether it is one of the quorum's voters.
+    pub is_voter: bool,
+    /// Whether it has stopped after an error.
+    pub has_failed: bool,
+    /// Whether that error is a metadata log that contradicts those of other controllers.
+    pub has_diverged: bool,
+    /// Whether it has yet to see that a leader has the records which it knew to be committed.
+    pub is_comparing: bool,
+    /// The last record that it knows several voters to have committed.
+    pub shared_commit: SharedCommit,
+    /// The number of voters.
+    pub voters: usize,
+    /// The newest epoch of the quorum that it knows.
+    pub epoch: i32,
+    /// The node id of that epoch's leader.
+    pub leader: Option<i32>,
+    /// The offset below which the metadata log is committed.
+    pub high_watermark: i64,
+    /// The offset after the last record of its metadata log.
+    pub end_offset: i64,
+    /// The number of registered brokers that are fenced.
+    pub fenced_brokers: usize,
+    /// What only the metrics need.
+    pub figures: QuorumFigures,
+    /// The number of topics.
+    pub topics: usize,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The size of the newest snapshot of the metadata, in bytes.
+    pub snapshot_bytes: usize,
+    /// How many rights it has refused to clients since its start.
+    pub refusals: u64,
+    /// What it has refused for lack of a resource.
+    pub shortages: Vec<RefusalFigures>,
+    /// What is wrong, and what to do about it.
+    pub problem: Option<String>,
+    /// How far it has come, if it is active and balances the cluster.
+    pub balancing: Option<Balancing>,
+}
+
+/// A certificate that a listener uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateStatus {
+    /// `keystore` or `truststore`.
+    pub store: &'static str,
+    /// Its subject (RFC 2253).
+    pub subject: String,
+    /// Its serial number in hexadecimal.
+    pub serial: String,
+    /// The end of its validity, in seconds since 1970.
+    pub expires_seconds: i64,
+}
+
+/// The state of a listener with TLS. It is at most a second old.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsStatus {
+    /// The listener's name.
+    pub listener: String,
+    /// The handshakes that it has completed.
+    pub handshakes_completed: u64,
+    /// The handshakes that have failed or timed out.
+    pub handshakes_failed: u64,
+    /// The certificates in use.
+    pub certificates: Vec<CertificateStatus>,
+    /// What is wrong, and what to do about it.
+    pub problems: Vec<String>,
+}
+
+/// Counts the SASL logins of all listeners, the controller's included.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoginCounts {
+    /// Logins that have succeeded.
+    pub successful: u64,
+    /// Logins that have failed, or have taken too long.
+    pub failed: u64,
+    /// Re-authentications that have succeeded.
+    pub renewed: u64,
+    /// Re-authentications that have failed.
+    pub renewals_failed: u64,
+    /// Connections that were closed because their session had ended.
+    pub lapsed: u64,
+}
+
+/// A partition has got another leader, or has lost its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Election {
+    /// When this node learned of it, in milliseconds since 1970.
+    pub at_ms: i64,
+    /// The partition's topic.
+    pub topic: Arc<str>,
+    /// The partition's number.
+    pub partition: i32,
+    /// The leader before, if there was one.
+    pub from: Option<i32>,
+    /// The leader afterwards, if there is one.
+    pub to: Option<i32>,
+}
+
+/// What the console has done since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConsoleCounts {
+    /// The sessions of users who are logged in now.
+    pub sessions: usize,
+    /// Requests for which the console has asked the cluster.
+    pub requests: u64,
+    /// Requests that came from another site, had an unknown host name, or exceeded a limit.
+    pub refused: u64,
+}
+
+/// The requests to the bucket since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BucketFigures {
+    /// The gets, puts, listings and deletions that have ended.
+    pub requests: [u64; 4],
+    /// How many of each kind have failed.
+    pub errors: [u64; 4],
+    /// The size of all objects that were sent.
+    pub sent_bytes: u64,
+    /// The size of all objects and ranges that were read.
+    pub received_bytes: u64,
+}
+
+/// The state of the bucket of tiered storage. It is at most a second old.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BucketStatus {
+    /// Whether the bucket answers and belongs to this cluster.
+    pub is_usable: bool,
+    /// What is wrong, and what to do about it.
+    pub problem: Option<String>,
+    /// The requests since the start.
+    pub traffic: BucketFigures,
+}
+
+/// The backups that one shard keeps in the bucket. This is at most a second old.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupStatus {
+    /// The milliseconds since the backup of the metadata was known to be up to date. Only shard 0
+    /// has this.
+    pub metadata_age_ms: Option<i64>,
+    /// The same for the oldest backup of the shard's group coordinators, if it has any.
+    pub offsets_age_ms: Option<i64>,
+    /// How many attempts have failed since the start.
+    pub failures: u64,
+    /// What is wrong with one of the backups, and what to do about it.
+    pub problem: Option<String>,
+}
+
+/// The state of the process at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProcessStatus {
+    /// Present while the broker has no active controller.
+    pub controller_outage: Option<ControllerOutage>,
+    /// Present if this node has a controller, as a single node does.
+    pub controller: Option<ControllerStatus>,
+    /// All zero until the broker begins to open its logs.
+    pub opening: OpeningProgress,
+    /// Whether the broker has been unfenced since its start, and so reads its clients' requests.
+    pub has_served: bool,
+    /// Whether the broker can write.
+    pub fitness: Fitness,
+    /// What the shards use, or the controller while there are no shards.
+    pub io_backend: Option<Backend>,
+    /// The listeners with TLS that this node has or connects to.
+    pub tls: Vec<TlsStatus>,
+    /// Present if the broker has a bucket.
+    pub bucket: Option<BucketStatus>,
+    /// The SASL logins since the start.
+    pub logins: LoginCounts,
+    /// Why keys for OAUTHBEARER cannot be fetched, by the setting that names their address.
+    pub key_problems: BTreeMap<String, String>,
+    /// The backups in the bucket, by shard. It is empty if the broker has no bucket.
+    pub backups: BTreeMap<usize, BackupStatus>,
+    /// The latest changes of leaders, the newest last.
+    pub elections: VecDeque<Election>,
+    /// Whether the broker enforces an ACL that applies only to some client addresses.
+    pub has_acls_with_hosts: bool,
+    /// The use of the console.
+    pub console: ConsoleCounts,
+}
+
+impl ProcessStatus {
+    /// Why this node's controller has stopped, if it is the only voter. Only a restart brings an
+    /// active controller back then.
+    pub fn final_failure(&self) -> Option<&str> {
+        self.controller
+            .as_ref()
+            .filter(|it| it.has_failed && it.is_voter && it.voters == 1)?
+            .problem
+            .as_deref()
+    }
+}
+
+/// What `/health` says.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// What makes clients fail, and what to do about it.
+    pub problems: Vec<String>,
+    /// What slows clients down, affects only its own cause, or will soon be a problem.
+    pub warnings: Vec<String>,
+}
+
+/// The current [`ProcessStatus`], shared by all threads. It is never locked on the data path.
+#[derive(Debug, Default)]
+pub struct SharedStatus(Mutex<ProcessStatus>);
+
+impl SharedStatus {
+    /// Locks the status, to read or change it.
+    pub fn lock(&self) -> MutexGuard<'_, ProcessStatus> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,265 @@
+//! The reasons for which a request waits for a resource, as `/health` and `/metrics` name them.
+//!
+//! Waiting is safe, and a retriable error is not: a producer without idempotence would send the
+//! refused batch again after later ones, and one with `acks=0` would lose it. So a passing shortage
+//! holds requests in order, on their connection (`clients/waiting.rs`) or at their partition
+//! (`data/produce/waiting.rs`).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::access::Principal;
+
+/// What a request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wait {
+    /// Memory for the rest of the request.
+    RequestMemory,
+    /// The end of another request that is too large for the memory for requests or calls.
+    OversizedRequest,
+    /// Memory for records, which the disk frees by writing.
+    RecordMemory,
+    /// Memory for calls to coordinators and long-running handlers.
+    CallMemory,
+    /// Memory for the records of a fetch.
+    FetchMemory,
+    /// The earlier batches of the same topic.
+    Topic,
+    /// A helper thread that decompresses or compresses a batch.
+    Check,
+    /// The sealing of the partition's full segments.
+    Roll,
+    /// The partition's log, which is being opened or is changing its directory.
+    Log,
+}
+
+impl Wait {
+    /// Every reason.
+    pub const ALL: [Wait; 9] = [
+        Wait::RequestMemory,
+        Wait::OversizedRequest,
+        Wait::RecordMemory,
+        Wait::CallMemory,
+        Wait::FetchMemory,
+        Wait::Topic,
+        Wait::Check,
+        Wait::Roll,
+        Wait::Log,
+    ];
+
+    /// The label in the metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Wait::RequestMemory => "request_memory",
+            Wait::OversizedRequest => "oversized_request",
+            Wait::RecordMemory => "record_memory",
+            Wait::CallMemory => "call_memory",
+            Wait::FetchMemory => "fetch_memory",
+            Wait::Topic => "topic",
+            Wait::Check => "check",
+            Wait::Roll => "roll",
+            Wait::Log => "log",
+        }
+    }
+
+    /// Whether a long wait means that the broker is unhealthy. A tenant can cause the other waits
+    /// for itself, while everybody else is served.
+    pub fn is_fault_of_broker(self) -> bool {
+        match self {
+            Wait::RequestMemory | Wait::RecordMemory | Wait::CallMemory | Wait::Log => true,
+            Wait::OversizedRequest | Wait::FetchMemory | Wait::Topic | Wait::Check | Wait::Roll => {
+                false
+            }
+        }
+    }
+
+    /// The cause, and what an operator can do.
+    pub fn advice(self) -> &'static str {
+        match self {
+            Wait::RequestMemory => {
+                "Other requests fill the memory for requests. Raise --memory, or limit their \
+                 senders with max.connections.per.ip."
+            }
+            Wait::OversizedRequest => {
+                "A shard handles only one very large request at a time. Raise --memory, or run \
+                 fewer shards."
+            }
+            Wait::RecordMemory => {
+                "The memory is full of records that are not written yet. Check whether the disk \
+                 is slow or hangs."
+            }
+            Wait::CallMemory => {
+                "Unanswered requests to coordinators and administrative requests fill their \
+                 memory. Check the replicas of the internal topics, or raise --memory."
+            }
+            Wait::FetchMemory => {
+                "The memory is full of records that slow consumers have not read. Raise --memory."
+            }
+            Wait::Topic => "Earlier batches for the same topic are still waiting.",
+            Wait::Check => {
+                "The batches take long to decompress or compress. Set the topic's \
+                 compression.type to producer, or lower its compression level."
+            }
+            Wait::Roll => {
+                "The partition begins segments faster than the disk completes them. Raise the \
+                 topic's segment.bytes or segment.ms."
+            }
+            Wait::Log => {
+                "The partition's log is being opened or moved. Check whether the disk is slow or \
+                 hangs."
+            }
+        }
+    }
+}
+
+/// A principal at an address. Scarce resources are shared fairly among these.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Client {
+    /// Who has logged in.
+    pub principal: Rc<Principal>,
+    /// Where the connection comes from.
+    pub address: IpAddr,
+}
+
+impl fmt::Display for Client {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} at {}", self.principal, self.address)
+    }
+}
+
+/// The connections that wait for one resource. The clients take turns, so many connections give a
+/// client no advantage. Each client's connections go in the order of their arrival.
+#[derive(Debug)]
+pub struct Line<C> {
+    by_client: BTreeMap<Client, VecDeque<C>>,
+    /// Each client, with the time of its arrival or of its last turn.
+    turns: VecDeque<(Client, Instant)>,
+}
+
+impl<C> Default for Line<C> {
+    fn default() -> Line<C> {
+        Line { by_client: BTreeMap::new(), turns: VecDeque::new() }
+    }
+}
+
+impl<C: Copy + PartialEq> Line<C> {
+    /// Whether no connection waits.
+    pub fn is_empty(&self) -> bool {
+        self.turns.is_empty()
+    }
+
+    /// The number of connections that wait.
+    pub fn len(&self) -> usize {
+        self.by_client.values().map(VecDeque::len).sum()
+    }
+
+    /// Queues a connection behind the others of its client.
+    pub fn push(&mut self, now: Instant, client: Client, conn: C) {
+        let own = self.by_client.entry(client.clone()).or_default();
+        if own.is_empty() {
+            self.turns.push_back((client, now));
+        }
+        own.push_back(conn);
+    }
+
+    /// Gives the next turn to the first client that `is_preferred`. Returns whether there is one.
+    pub fn prefer(&mut self, is_preferred: impl Fn(&Client) -> bool) -> bool {
+        let at = self.turns.iter().position(|(client, _)| is_preferred(client));
+        let Some(turn) = at.and_then(|at| self.turns.remove(at)) else { return false };
+        self.turns.push_front(turn);
+        true
+    }
+
+    /// The connection whose turn is next.
+    pub fn front(&self) -> Option<C> {
+        self.by_client[&self.turns.front()?.0].front().copied()
+    }
+
+    /// Takes the connection whose turn it is.
+    pub fn pop(&mut self, now: Instant) -> Option<C> {
+        let (client, _) = self.turns.pop_front()?;
+        let own = self.by_client.get_mut(&client).expect("a client with a turn waits");
+        let conn = own.pop_front();
+        if own.is_empty() {
+            drop(self.by_client.remove(&client));
+        } else {
+            self.turns.push_back((client, now));
+        }
+        conn
+    }
+
+    /// Takes a connection out, if it waits here.
+    pub fn remove(&mut self, client: &Client, conn: C) {
+        let Some(own) = self.by_client.get_mut(client) else { return };
+        own.retain(|it| *it != conn);
+        if own.is_empty() {
+            self.by_client.remove(client);
+            self.turns.retain(|(other, _)| other != client);
+        }
+    }
+
+    /// For how long the next client has had no turn.
+    pub fn longest(&self, now: Instant) -> Duration {
+        self.turns.front().map_or(Duration::ZERO, |(_, since)| now - *since)
+    }
+
+    /// The line's entry in a list of waits, unless it is empty.
+    pub fn describe(&self, now: Instant, reason: Wait) -> Option<Waiting> {
+        let who = self.turns.front()?.0.to_string();
+        Some(Waiting { reason, count: self.len(), longest: self.longest(now), who })
+    }
+}
+
+/// The requests of one shard that wait for the same reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Waiting {
+    /// The reason.
+    pub reason: Wait,
+    /// How many connections or partitions wait.
+    pub count: usize,
+    /// For how long the first of them has waited.
+    pub longest: Duration,
+    /// That connection's client, or that partition.
+    pub who: String,
+}
+
+/// Adds one connection or partition to the `list`, which has one entry for each reason.
+pub fn tally(
+    list: &mut Vec<Waiting>,
+    reason: Wait,
+    waited: Duration,
+    who: impl FnOnce() -> String,
+) {
+    let Some(known) = list.iter_mut().find(|it| it.reason == reason) else {
+        return list.push(Waiting { reason, count: 1, longest: waited, who: who() });
+    };
+    known.count += 1;
+    if waited > known.longest {
+        known.longest = waited;
+        known.who = who();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "any time will do")]
+    fn clients_take_turns_however_many_connections_they_have() {
+        let now = Instant::now();
+        let client =
+            |name| Client { principal: Rc::new(Principal::user(name)), address: [0; 4].into() };
+        let mut line = Line::default();
+        for conn in 1..=3 {
+            line.push(now, client("greedy"), conn);
+        }
+        line.push(now, client("modest"), 4);
+        line.push(now, client("gone"), 5);
+        line.remove(&client("gone"), 5);
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| line.pop(now))), [1, 4, 2, 3]);
+    }
+}

@@ -1,0 +1,171 @@
+//! Connects to brokers and controllers by their addresses. Host names are resolved without blocking
+//! the calling thread.
+//!
+//! Invariant: a connection uses the result of a recent lookup. Only while the name service fails or
+//! is slow does it use the last known address, so that the cluster outlives that service.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use ringlog_config::cluster::ClusterConfig;
+use ringlog_shard::tls::ClientTls;
+use ringlog_shard::{ConnId, Core, Pipe};
+use ringlog_wire::Address;
+use ringlog_wire::sasl::login::Credentials;
+
+use crate::own_controller::{BrokerMessage, OwnController};
+
+/// For how long after its start a lookup serves new connections, and so how long they wait for it.
+/// It is a small part of a broker's session of 2 seconds.
+const LOOKUP_SPAN: Duration = Duration::from_millis(200);
+
+/// How soon to call again after [`Dialed::Resolving`].
+pub const LOOKUP_POLL: Duration = Duration::from_millis(2);
+
+#[derive(Default)]
+struct Entry {
+    /// The result of the last lookup that has succeeded.
+    found: Vec<SocketAddr>,
+    /// When the last lookup began.
+    began: Option<Instant>,
+    is_running: bool,
+}
+
+/// The outcome of [`Resolver::connect`].
+pub enum Dialed {
+    /// The connection has begun. One to this process's controller has no socket address.
+    Begun(ConnId, Option<SocketAddr>),
+    /// The name is being looked up.
+    Resolving,
+    /// The name has no address, or no socket can be opened.
+    Failed,
+}
+
+impl Dialed {
+    /// Begins a connection without a lookup.
+    pub fn to<M: Send + 'static>(core: &mut Core<M>, socket: SocketAddr) -> Dialed {
+        core.connect(socket).map_or(Dialed::Failed, |conn| Dialed::Begun(conn, Some(socket)))
+    }
+}
+
+type Cache = Mutex<BTreeMap<Address, Entry>>;
+
+fn lock(cache: &Cache) -> MutexGuard<'_, BTreeMap<Address, Entry>> {
+    cache.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The two kinds of listener that a node connects to.
+#[derive(Clone, Copy, Debug)]
+pub enum Target {
+    /// The inter-broker listener of a broker.
+    Broker,
+    /// The listener of a controller.
+    Controller,
+}
+
+/// What a listener demands of this node.
+pub struct Protection {
+    /// Present if the connection uses TLS.
+    pub tls: Option<ClientTls>,
+    /// Present if the connection logs in with SASL.
+    pub credentials: Option<Arc<Credentials>>,
+}
+
+/// A cache of the addresses of brokers and controllers. Background threads fill it.
+pub struct Resolver {
+    cache: Arc<Cache>,
+    own: Option<OwnController>,
+    brokers: Protection,
+    controllers: Protection,
+}
+
+impl Resolver {
+    /// `own` is the controller that runs in the same process as this broker.
+    pub fn new(config: &ClusterConfig, own: Option<OwnController>) -> Resolver {
+        let protection = |tls: &Option<_>, credentials: &Option<_>| Protection {
+            tls: tls.clone(),
+            credentials: credentials.clone(),
+        };
+        Resolver {
+            cache: Arc::default(),
+            own,
+            brokers: protection(&config.broker_tls, &config.broker_login),
+            controllers: protection(&config.controller_tls, &config.controller_login),
+        }
+    }
+
+    /// What the listener at `address` demands. The process's own controller demands nothing.
+    pub fn protection(&self, target: Target, address: &Address) -> &Protection {
+        match target {
+            _ if self.own_at(address).is_some() => &Protection { tls: None, credentials: None },
+            Target::Broker => &self.brokers,
+            Target::Controller => &self.controllers,
+        }
+    }
+
+    fn own_at(&self, address: &Address) -> Option<&OwnController> {
+        self.own.as_ref().filter(|own| own.address == *address)
+    }
+
+    /// The controller of this process.
+    pub fn own_controller(&self) -> Option<&OwnController> {
+        self.own.as_ref()
+    }
+
+    /// Begins a connection that the caller has wanted `since` this time. `attempt` selects among
+    /// the addresses of a name.
+    pub fn connect<M: Send + 'static>(
+        &self,
+        core: &mut Core<M>,
+        address: &Address,
+        since: Instant,
+        attempt: usize,
+    ) -> Dialed {
+        if let Some(own) = self.own_at(address) {
+            let Ok([near, far]) = Pipe::pair() else { return Dialed::Failed };
+            (own.post)(BrokerMessage::Connect(far));
+            return Dialed::Begun(core.adopt(near), None);
+        }
+        match self.resolve(address, since, core.now()) {
+            (_, true) => Dialed::Resolving,
+            (found, false) if found.is_empty() => Dialed::Failed,
+            (found, false) => Dialed::to(core, found[attempt % found.len()]),
+        }
+    }
+
+    /// Whether the name's last lookup no longer had `socket`. It also starts the next lookup.
+    pub fn has_moved(&self, address: &Address, socket: SocketAddr, now: Instant) -> bool {
+        !self.resolve(address, now, now).0.contains(&socket)
+    }
+
+    /// Starts a lookup, unless the last one was recent at the time `since`. Returns the last known
+    /// addresses, and whether newer ones are worth waiting for.
+    fn resolve(&self, address: &Address, since: Instant, now: Instant) -> (Vec<SocketAddr>, bool) {
+        if let Ok(ip) = address.host.parse() {
+            return (vec![SocketAddr::new(ip, address.port)], false);
+        }
+        let is_recent = |entry: &Entry, at| entry.began.is_some_and(|it| it + LOOKUP_SPAN > at);
+        let mut cache = lock(&self.cache);
+        let entry = cache.entry(address.clone()).or_default();
+        if !entry.is_running && !is_recent(entry, since) {
+            entry.began = Some(now);
+            entry.is_running = self.look_up(address.clone()).is_ok();
+        }
+        (entry.found.clone(), entry.is_running && is_recent(entry, now))
+    }
+
+    fn look_up(&self, address: Address) -> std::io::Result<()> {
+        let cache = Arc::clone(&self.cache);
+        ringlog_shard::net::look_up(address.host.clone(), address.port, move |mut found| {
+            found.sort_by_key(|it| (it.is_ipv6(), *it));
+            let mut cache = lock(&cache);
+            let entry = cache.entry(address).or_default();
+            entry.is_running = false;
+            if !found.is_empty() {
+                entry.found = found;
+            }
+        })
+    }
+}

@@ -1,0 +1,107 @@
+//! The disk state that a shard's read path and write path share.
+
+use std::time::Instant;
+
+use ringlog_dirs::scheduler::{Class, Scheduler, Ticket};
+use ringlog_dirs::space::SpaceAccount;
+use ringlog_metrics::DiskBegun;
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_storage::{FileId, journal};
+
+use crate::files::deleted_files::DeletedFiles;
+use crate::files::fences::Fences;
+use crate::files::handles::Handles;
+use crate::files::read::{ColdRead, ReadOwner};
+use crate::files::read_cache::ReadCache;
+use crate::message::Completion;
+
+/// An operation of a log, in flight.
+#[derive(Clone, Copy, Debug)]
+pub struct LogOp {
+    pub slot: Key,
+    /// The log's id of the operation.
+    pub id: u64,
+    pub file: FileId,
+    pub begun: DiskBegun,
+    /// Present for a write.
+    pub ticket: Option<Ticket>,
+}
+
+/// A request that waits in the scheduler.
+pub enum Queued {
+    /// The pending writes of the log in this slot, as they are when the scheduler starts the
+    /// commit.
+    Commit(Key, Class),
+    /// A read whose next step is a range of a segment.
+    Read(ColdRead),
+    /// A background job, with an estimate of the bytes that it reads and writes.
+    Background(u64, Box<dyn FnOnce() -> Completion + Send>),
+}
+
+/// The owner of a disk operation in flight.
+#[derive(Debug)]
+pub enum DiskWork {
+    /// An operation of a log.
+    Log(LogOp),
+    /// A read of records.
+    Read { by: ReadOwner, ticket: Ticket, begun: DiskBegun },
+    /// A write or a flush of a journal. The ticket names its directory.
+    Journal(journal::Kind, DiskBegun, Ticket),
+}
+
+/// One log directory as one shard sees it.
+pub struct DirState {
+    pub scheduler: Scheduler<Queued>,
+    pub space: SpaceAccount,
+    pub fences: Fences,
+    /// Files of deleted segments that wait for their removal.
+    pub deleted_files: DeletedFiles,
+    /// The bytes that were written behind a journal since the last flush of any log.
+    pub unflushed_bytes: u64,
+}
+
+/// The disks as one shard sees them.
+#[derive(Default)]
+pub struct DiskState {
+    /// Operations by the token that their completion carries.
+    pub in_flight: Slab<DiskWork>,
+    pub handles: Handles,
+    pub dirs: Vec<DirState>,
+    /// Since the last commit, memory was needed and no cache had any to give.
+    pub is_short_of_memory: bool,
+    pub read_cache: ReadCache,
+    /// When records were last read from a disk.
+    pub read_at: Option<Instant>,
+    /// A read has found no memory since the last tick.
+    pub has_delayed_reads: bool,
+    /// A read has found memory since the last tick.
+    pub has_begun_reads: bool,
+}
+
+impl DiskState {
+    /// The state for this many log directories.
+    pub fn new(dirs: usize) -> DiskState {
+        let state = |dir| {
+            let (space, fences, deleted_files, unflushed_bytes) = Default::default();
+            DirState {
+                scheduler: Scheduler::new(dir),
+                space,
+                fences,
+                deleted_files,
+                unflushed_bytes,
+            }
+        };
+        DiskState { dirs: (0..dirs).map(state).collect(), ..DiskState::default() }
+    }
+
+    /// Takes a request that is to start now, with its directory.
+    pub fn pop_queued(&mut self, now: Instant) -> Option<(usize, Queued)> {
+        let mut dirs = self.dirs.iter_mut().enumerate();
+        dirs.find_map(|(dir, state)| Some((dir, state.scheduler.pop(now)?)))
+    }
+
+    /// When to call [`DiskState::pop_queued`] again even if nothing completes.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        self.dirs.iter().filter_map(|state| state.scheduler.deadline(now)).min()
+    }
+}

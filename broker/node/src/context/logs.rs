@@ -1,0 +1,310 @@
+//! The open logs of a shard, and the cache of their written chunks.
+//!
+//! Written chunks stay cached in their logs until `Context::make_room` needs the memory. The oldest
+//! chunk of all logs is evicted first.
+//!
+//! Invariant: after its commit, every log that has a written chunk is in the eviction queue.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_metrics::TopicCounters;
+use ringlog_partition::datadir::PartitionEnd;
+use ringlog_partition::replica::Partition;
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_shard::buf::prefetch;
+use ringlog_shard::fs::File;
+use ringlog_storage::journal::Kind;
+use ringlog_storage::{FileId, Prefetch};
+
+use crate::files::segment_file::SegmentFile;
+use crate::memory::pool::LogMemory;
+
+/// What one journal knows about a log.
+#[derive(Default)]
+pub struct JournalUse {
+    /// Whether the log waits for the journal's next write.
+    pub is_waiting: bool,
+    /// The log's pins before this number are void, because its records were copied again.
+    pub first_pin: u64,
+    /// The number of the log's newest pin.
+    pub last_pin: Option<u64>,
+    /// The log's part of [`DirSums::dependent_bytes`].
+    pub dependent_bytes: u64,
+}
+
+/// The offsets of a log that the checkpoint files have, or will get.
+#[derive(Default)]
+pub struct Reported {
+    pub recovery_point: i64,
+    pub log_start: i64,
+    pub high_watermark: i64,
+}
+
+/// The last steps of a log that moves to another directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveStep {
+    /// The log waits until its batches are acknowledged.
+    Settling,
+    /// The log is about to leave the table.
+    Switching,
+}
+
+/// A partition and the handles of its open segments.
+pub struct Hosted {
+    /// The partition.
+    pub partition: Partition<LogMemory>,
+    /// The partition's topic id and index.
+    pub of: TopicPartition,
+    /// The log directory.
+    pub dir: usize,
+    pub files: Vec<(FileId, SegmentFile)>,
+    /// Whether the log is marked for the commit at the end of the turn.
+    listed: bool,
+    /// The log's key in the eviction queue, if it is queued.
+    eviction_key: Option<u64>,
+    /// When the log was last read from the disk.
+    pub read_at: Option<Instant>,
+    /// Whether the log is queued in the disk scheduler, for each of the two classes of writes.
+    pub waits_to_write: [bool; 2],
+    /// It leaves the table when nothing is in flight. Its directory goes too, unless it leaves
+    /// because its topic has become tiered.
+    pub deleted: bool,
+    /// Whether recovery has missed flushed records, and the partition has had no leader since.
+    pub is_damaged: bool,
+    /// When the log failed, in steady-clock milliseconds.
+    pub failed_ms: Option<i64>,
+    /// The leader epoch at the time of the failure.
+    pub failed_epoch: i32,
+    /// The partition epoch of the metadata last applied.
+    pub partition_epoch: i32,
+    /// The traffic counters since the log was opened.
+    pub counts: TopicCounters,
+    /// The log's place in each kind of journal.
+    pub journals: [JournalUse; 2],
+    /// Whether a helper thread writes the records that this failed log has only in a journal.
+    pub is_being_rescued: bool,
+    /// Present during the last steps of a move. Clients' batches wait meanwhile.
+    pub move_step: Option<MoveStep>,
+    /// The log's part of [`Logs::held_bytes`], and of [`DirSums::held_bytes`].
+    held_bytes: [u64; 2],
+    /// The number of producers in the log's producer state at the last count.
+    pub producers_counted: usize,
+    /// The offsets that were last reported to shard 0.
+    pub reported: Reported,
+}
+
+impl Hosted {
+    pub fn new(of: TopicPartition, dir: usize, partition: Partition<LogMemory>) -> Hosted {
+        Hosted {
+            partition,
+            of,
+            dir,
+            files: Vec::new(),
+            listed: false,
+            eviction_key: None,
+            read_at: None,
+            waits_to_write: [false; 2],
+            deleted: false,
+            is_damaged: false,
+            failed_ms: None,
+            failed_epoch: 0,
+            partition_epoch: -1,
+            counts: TopicCounters::default(),
+            journals: Default::default(),
+            is_being_rescued: false,
+            move_step: None,
+            held_bytes: [0; 2],
+            producers_counted: 0,
+            reported: Reported::default(),
+        }
+    }
+
+    /// The partition's offsets for the checkpoint files. The caller sends them to shard 0.
+    pub fn report_offsets(&mut self) -> (TopicPartition, PartitionEnd) {
+        let log = &self.partition.log;
+        let end = PartitionEnd {
+            topic: self.partition.topic.name.to_string(),
+            partition: self.of.index,
+            high_watermark: self.partition.high_watermark(),
+            flushed: log.recovery_point(),
+            log_start: log.log_start_offset(),
+            implied_start: log.implied_start_offset(),
+            cleaner_offset: log.cleaner_offset(),
+        };
+        self.reported.recovery_point = end.flushed;
+        self.reported.log_start = end.log_start;
+        self.reported.high_watermark = end.high_watermark;
+        (self.of, end)
+    }
+
+    /// Whether the log is about to leave the table for the last step of its move.
+    pub fn is_switching(&self) -> bool {
+        self.move_step == Some(MoveStep::Switching)
+    }
+
+    pub fn file(&self, id: FileId) -> Option<&File> {
+        self.files.iter().find(|(other, _)| *other == id).map(|(_, file)| &file.handle)
+    }
+}
+
+/// Sums over the logs of one directory that have not failed.
+#[derive(Clone, Default)]
+pub struct DirSums {
+    /// The bytes of chunks that cannot be evicted until they are written.
+    pub held_bytes: u64,
+    /// For each kind of journal, the bytes that depend on it.
+    pub dependent_bytes: [u64; 2],
+}
+
+/// The table of open logs. A log's key in it is called its slot.
+#[derive(Default)]
+pub struct Logs {
+    slots: Slab<Hosted>,
+    /// Logs with something to write or to acknowledge at the end of the turn.
+    dirty: Vec<Key>,
+    /// The sum of [`Hosted::producers_counted`].
+    pub producers_count: usize,
+    /// The bytes that indexes took at the last tick, plus those loaded since.
+    pub index_bytes: usize,
+    /// The bytes of chunks that cannot be evicted until they are written.
+    pub held_bytes: u64,
+    /// The sums for each log directory.
+    pub by_dir: Vec<DirSums>,
+    /// The eviction queue: logs by the serial number of their oldest chunk.
+    by_age: BTreeMap<u64, Key>,
+}
+
+impl Logs {
+    /// An empty table for this many log directories.
+    pub fn new(dirs: usize) -> Logs {
+        Logs { by_dir: vec![DirSums::default(); dirs], ..Logs::default() }
+    }
+
+    /// The directory of the log in `slot`. For a log that has left, any directory will do.
+    pub fn dir_of(&self, slot: Key) -> usize {
+        self.get(slot).map_or(0, |hosted| hosted.dir)
+    }
+
+    pub fn get(&self, slot: Key) -> Option<&Hosted> {
+        self.slots.get(slot)
+    }
+
+    pub fn get_mut(&mut self, slot: Key) -> Option<&mut Hosted> {
+        self.slots.get_mut(slot)
+    }
+
+    /// Whether a segment was deleted or compacted, or its log has left the slot.
+    pub fn is_retired(&self, (slot, file): (Key, FileId)) -> bool {
+        self.get(slot).is_none_or(|hosted| hosted.partition.log.is_retired(file))
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = Key> + '_ {
+        self.slots.keys()
+    }
+
+    pub fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub fn insert(&mut self, hosted: Hosted) -> Key {
+        self.slots.insert(hosted)
+    }
+
+    pub fn remove(&mut self, slot: Key) -> Option<Hosted> {
+        let hosted = self.slots.remove(slot)?;
+        let sums = &mut self.by_dir[hosted.dir];
+        self.held_bytes -= hosted.held_bytes[0];
+        sums.held_bytes -= hosted.held_bytes[1];
+        for (sum, usage) in sums.dependent_bytes.iter_mut().zip(&hosted.journals) {
+            *sum -= usage.dependent_bytes;
+        }
+        self.producers_count -= hosted.producers_counted;
+        if let Some(key) = hosted.eviction_key {
+            self.by_age.remove(&key);
+        }
+        Some(hosted)
+    }
+
+    /// For a loop over many logs: prefetches those that come `next`, each as far as is due.
+    pub fn prefetch_ahead<'a>(&self, next: impl Iterator<Item = &'a Key>) {
+        let mut ahead = next.step_by(2).skip(1).map(|slot| self.get(*slot));
+        for step in [Prefetch::Tail, Prefetch::Segment] {
+            ahead.next().flatten().inspect(|hosted| hosted.partition.log.prefetch(step));
+        }
+        ahead.next().flatten().inspect(|hosted| prefetch(*hosted));
+    }
+
+    /// Marks a log for the commit at the end of the turn.
+    pub fn touch(&mut self, slot: Key) {
+        if let Some(hosted) = self.slots.get_mut(slot)
+            && !hosted.listed
+        {
+            hosted.listed = true;
+            self.dirty.push(slot);
+        }
+    }
+
+    /// Takes the next marked log.
+    pub fn next_dirty(&mut self) -> Option<Key> {
+        self.prefetch_ahead(self.dirty.iter().rev());
+        let slot = self.dirty.pop()?;
+        if let Some(hosted) = self.slots.get_mut(slot) {
+            hosted.listed = false;
+            let recount = |sum: &mut u64, part: &mut u64, now| {
+                *sum = *sum + now - std::mem::replace(part, now)
+            };
+            let log = &hosted.partition.log;
+            let sums = &mut self.by_dir[hosted.dir];
+            let held = log.held_bytes();
+            let [of_all, of_dir] = &mut hosted.held_bytes;
+            recount(&mut self.held_bytes, of_all, held);
+            recount(&mut sums.held_bytes, of_dir, if log.is_failed() { 0 } else { held });
+            for (kind, usage) in Kind::ALL.into_iter().zip(&mut hosted.journals) {
+                let now = if log.is_failed() { 0 } else { log.dependent_bytes(kind) };
+                recount(&mut sums.dependent_bytes[kind as usize], &mut usage.dependent_bytes, now);
+            }
+        }
+        self.queue_for_eviction(slot);
+        Some(slot)
+    }
+
+    /// The logs that are marked.
+    pub fn dirty(&self) -> &[Key] {
+        &self.dirty
+    }
+
+    fn queue_for_eviction(&mut self, slot: Key) {
+        if let Some(hosted) = self.slots.get_mut(slot)
+            && hosted.eviction_key.is_none()
+            && let Some(oldest) = hosted.partition.log.oldest_chunk()
+        {
+            hosted.eviction_key = Some(oldest.serial());
+            self.by_age.insert(oldest.serial(), slot);
+        }
+    }
+
+    /// The serial number of the chunk that is next in the eviction queue.
+    pub fn oldest_serial(&self) -> Option<u64> {
+        self.by_age.first_key_value().map(|(serial, _)| *serial)
+    }
+
+    /// Evicts the oldest written chunk of all logs; returns false if there is none.
+    pub fn evict_oldest(&mut self) -> bool {
+        while let Some((key, slot)) = self.by_age.pop_first() {
+            let hosted = self.slots.get_mut(slot).expect("a removed log leaves the queue");
+            hosted.eviction_key = None;
+            let log = &mut hosted.partition.log;
+            if log.oldest_chunk().is_none_or(|oldest| oldest.serial() != key) {
+                // The chunk was dropped together with its segment.
+                self.queue_for_eviction(slot);
+            } else if log.evict(1) > 0 {
+                self.queue_for_eviction(slot);
+                return true;
+            }
+            // A log whose oldest chunk is not written yet is queued again when that write ends.
+        }
+        false
+    }
+}

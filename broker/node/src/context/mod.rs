@@ -1,0 +1,377 @@
+//! The state that all components of a shard use. Each component owns its own state and gets the
+//! rest through a [`Context`]. It reaches components that it does not import through the
+//! [`Outbox`].
+
+pub mod caches;
+pub mod disk;
+pub mod logs;
+pub mod outbox;
+pub mod shared;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use ringlog_api::outcome::Respond;
+use ringlog_api::pieces::PIECE;
+use ringlog_api::{Reply, ReplyTo, World};
+use ringlog_coordinators::{CoordinatorRequest, txn};
+use ringlog_dirs::log_dirs::LogDir;
+use ringlog_dirs::scheduler::{Class, Ticket};
+use ringlog_metadata::cluster::holds::Holds;
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::{Image, TopicPartition};
+use ringlog_metrics::bucket::Asked;
+use ringlog_metrics::limiter::LogLimiter;
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::{Counters, TopicCounters};
+use ringlog_partition::slab::Key;
+use ringlog_partition::tier::bucket::{Answer, Request};
+use ringlog_partition::tier::read_cache::{Cache, Limits};
+use ringlog_partition::topics::{Place, Topics};
+use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
+use ringlog_shard::{ConnId, Queue};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use crate::context::disk::{DiskState, Queued};
+use crate::context::logs::Logs;
+use crate::context::outbox::{Outbox, ToClient};
+use crate::context::shared::Shared;
+use crate::memory::account::Account;
+use crate::memory::pool::piece_sizes;
+use crate::memory::readers::{Payload, Readers};
+use crate::message::event::{Event, Verification};
+use crate::message::{Completion, CoordinatorCaller, Message, ShardCore, ShardMessage};
+
+/// Bytes of memory that a request may need beyond its own size: a new chunk of the largest size for
+/// each of a few partitions.
+pub const MEMORY_RESERVE: usize = 4 << 20;
+
+/// Unread responses may pin 1/8 of the pool. That leaves room for reads even if the pool shrinks.
+const PINNED_SHARE: usize = 8;
+
+/// The interval of a shard's housekeeping, such as produce timeouts, idle connections and
+/// checkpoints.
+pub const TICK: Duration = Duration::from_secs(1);
+
+/// Owns the state that a [`Context`] borrows.
+pub struct Common {
+    shared: Arc<Shared>,
+    account: Account,
+    world: World,
+    logs: Logs,
+    disk: DiskState,
+    downloads: Cache<Slice>,
+    readers: Readers,
+    outbox: Outbox,
+    counters: Counters,
+    lines: LogLimiter,
+}
+
+impl Common {
+    /// The state of a shard that knows `image` and has no log yet.
+    pub fn new(shared: Arc<Shared>, account: Account, shard: usize, image: Arc<Image>) -> Common {
+        let config = shared.config.clone();
+        let offline = Arc::clone(&shared.offline);
+        let limits = Limits {
+            chunk_bytes: config.download_cache_bytes(),
+            index_bytes: config.download_index_bytes(),
+            in_flight_bytes: config.download_in_flight_bytes(),
+            weight: |bytes| piece_sizes(bytes).sum(),
+        };
+        Common {
+            readers: Readers::new(&account),
+            account,
+            downloads: Cache::new(limits),
+            outbox: Outbox::new(config.shards),
+            world: World {
+                config,
+                shard,
+                image,
+                topics: Topics::default(),
+                offline,
+                dirs: Arc::clone(&shared.dirs),
+                holds: Arc::new(Holds::before_survey()),
+                stopping: false,
+                audit: Default::default(),
+            },
+            logs: Logs::new(shared.dirs.open.len()),
+            disk: DiskState::new(shared.dirs.open.len()),
+            shared,
+            counters: Counters::default(),
+            lines: LogLimiter::default(),
+        }
+    }
+
+    /// Borrows this state as a context, together with the shard's core.
+    pub fn context<'a>(&'a mut self, core: &'a mut ShardCore) -> Context<'a> {
+        Context {
+            core,
+            shared: &self.shared,
+            account: &self.account,
+            world: &mut self.world,
+            logs: &mut self.logs,
+            disk: &mut self.disk,
+            downloads: &mut self.downloads,
+            readers: &mut self.readers,
+            outbox: &mut self.outbox,
+            counters: &mut self.counters,
+            lines: &mut self.lines,
+        }
+    }
+}
+
+/// The shared state that a component of a shard may use during one call.
+pub struct Context<'a> {
+    /// The ring, the clocks and the memory pool.
+    pub core: &'a mut ShardCore,
+    /// The state of the process.
+    pub shared: &'a Shared,
+    /// The account of this shard's memory.
+    pub account: &'a Account,
+    /// Metadata, and where partitions are.
+    pub world: &'a mut World,
+    /// This shard's open logs.
+    pub logs: &'a mut Logs,
+    /// The disk scheduler, open files and disk operations in flight.
+    pub disk: &'a mut DiskState,
+    /// What this shard has read from the bucket.
+    pub downloads: &'a mut Cache<Slice>,
+    /// The records that this shard's consumers have not read.
+    pub readers: &'a mut Readers,
+    /// Replies, messages and events on their way.
+    pub outbox: &'a mut Outbox,
+    /// Metrics.
+    pub counters: &'a mut Counters,
+    /// Limits the log lines that clients can cause.
+    pub lines: &'a mut LogLimiter,
+}
+
+impl<'a> Context<'a> {
+    /// The log directory of the log in `slot`.
+    pub fn log_dir(&self, slot: Key) -> &'a LogDir {
+        &self.shared.dirs.open[self.logs.dir_of(slot)]
+    }
+
+    /// Sends a message to a shard, which may be this one.
+    pub fn post(&mut self, to: usize, message: Message) {
+        self.outbox.post(self.core, to, message);
+    }
+
+    /// Queues an event for another component of this shard.
+    pub fn emit(&mut self, event: impl Into<Event>) {
+        self.outbox.events.push_back(event.into());
+    }
+
+    /// Answers a client's request.
+    pub fn reply(&mut self, to: ReplyTo, reply: Reply<Slice>) {
+        if to.sequence == PIECE {
+            return self.emit(Event::PieceAnswered(to.conn, Box::new(reply)));
+        }
+        if !reply.splices.is_empty() {
+            let records = Payload::of(reply.splices.iter().map(|(_, slice)| slice));
+            let pinnable = self.pinnable_bytes();
+            self.readers.add(to.conn, records, pinnable);
+        }
+        self.outbox.to_clients.push_back((to.conn, ToClient::Reply(to.sequence, Some(reply))));
+    }
+
+    /// Answers a client's request with the response that `respond` builds from `answers`.
+    pub fn respond<A>(&mut self, (to, respond): (ReplyTo, Respond<A>), answers: A) {
+        self.reply(to, respond(self.world, answers));
+    }
+
+    /// Closes a client's connection, and logs why.
+    pub fn close(&mut self, conn: ConnId, why: String) {
+        self.outbox.to_clients.push_back((conn, ToClient::Close(why)));
+    }
+
+    /// Reports that `whom` was refused for lack of a resource.
+    pub fn refused(&mut self, lack: Lack, fault: Fault, whom: &dyn std::fmt::Display) {
+        self.counters.refusals.note(self.core.steady_ms(), lack, fault, whom);
+    }
+
+    /// Reserves the file descriptors that this many open logs need.
+    pub fn reserve_descriptors(&mut self, logs: usize) {
+        self.disk.handles.reserve(&self.shared.connections, self.shared.config.shards, logs);
+    }
+
+    /// Runs `job` on a helper thread of the log directory `dir`.
+    pub fn spawn(
+        &mut self,
+        dir: usize,
+        queue: Queue,
+        job: impl FnOnce() -> Completion + Send + 'static,
+    ) {
+        let job = Box::new(|| ShardMessage::Completed(Box::new(job())));
+        self.core.blocking_on_disk(self.shared.dirs.open[dir].disk, queue, job);
+    }
+
+    /// Runs a `job` that needs no log directory on any of the process's helper threads.
+    pub fn spawn_unordered(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
+        self.core.blocking_unordered(Box::new(|| ShardMessage::Completed(Box::new(job()))));
+    }
+
+    /// Runs a short blocking `job` with the lowest disk and CPU priority. `bytes` estimates how
+    /// much it reads and writes in `dir`. Jobs run in order, and jobs that have not started when
+    /// the shard stops are dropped.
+    pub fn run_background(
+        &mut self,
+        dir: usize,
+        bytes: u64,
+        job: impl FnOnce() -> Completion + Send + 'static,
+    ) {
+        let job = Queued::Background(bytes, Box::new(job));
+        self.disk.dirs[dir].scheduler.push(self.core.now(), Class::Background, job);
+    }
+
+    /// Tells a directory's scheduler that a request has ended after it has moved `bytes`.
+    pub fn end_ticket(&mut self, ticket: Ticket, bytes: u64) {
+        let load = &self.shared.dirs.open[ticket.dir].condition.load;
+        self.disk.dirs[ticket.dir].scheduler.end(self.core.now(), load, ticket, bytes);
+    }
+
+    /// Sends a request to the bucket, which the broker must have. `then` runs on another thread,
+    /// and must not block.
+    pub fn ask_bucket(
+        &mut self,
+        request: Request,
+        then: impl FnOnce(Answer) -> Completion + Send + 'static,
+    ) {
+        let store = self.shared.config.tier.store.as_ref().expect("the broker has a bucket");
+        let post = self.core.return_address();
+        let traffic = Arc::clone(&self.shared.tier.traffic);
+        let asked = Asked::of(&request);
+        let done = move |answer: Answer| {
+            traffic.count(asked, &answer);
+            post(ShardMessage::Completed(Box::new(then(answer))))
+        };
+        store.send(request, Box::new(done));
+    }
+
+    /// Sends a verification to the transaction's coordinator, on this broker or another.
+    pub fn verify_transaction(&mut self, verification: Verification) {
+        let of = self.world.coordinator_of(Kind::Transactions, &verification.transactional_id);
+        if let Some(broker) = of.ok().and_then(|of| self.world.remote_leader(of)) {
+            return self.emit(Event::SendVerification(broker, verification));
+        }
+        let Verification { caller, transactional_id, producer, partitions, add } = verification;
+        let (producer_id, producer_epoch) = producer;
+        let event = move |to| txn::Event::Verify {
+            to,
+            transactional_id,
+            producer_id,
+            producer_epoch,
+            partitions,
+            add,
+        };
+        self.call_coordinator(caller, of, CoordinatorRequest::Transaction(Box::new(event)));
+    }
+
+    /// Whether a verified write has to wait, because the log in `slot` has lost the marker of the
+    /// producer's previous transaction. The write would make both transactions one. This starts to
+    /// settle the previous one.
+    pub fn must_settle_first(&mut self, slot: Key, producer_id: i64, epoch: i16) -> bool {
+        let producers = self.logs.get(slot).map(|it| it.partition.log.producers());
+        let is_open = producers.is_some_and(|it| it.is_open_before(producer_id, epoch));
+        if is_open {
+            self.emit(Event::Superseded { slot, producer_id, epoch });
+        }
+        is_open
+    }
+
+    /// Sends a request to the coordinator of partition `of`, on whichever shard it runs. `caller`
+    /// gets the response, or the error if `of` is one.
+    pub fn call_coordinator(
+        &mut self,
+        caller: CoordinatorCaller,
+        of: Result<TopicPartition, ErrorCode>,
+        subrequest: CoordinatorRequest,
+    ) {
+        let shard = match of.ok().and_then(|of| self.world.place(of)) {
+            Some(Place::OtherShard(shard)) => shard,
+            _ => self.world.shard,
+        };
+        let message = match of {
+            Ok(of) => Message::Coordinate { caller, of, subrequest },
+            Err(code) => Message::Coordinated { caller, answer: Err(code) },
+        };
+        self.post(shard, message);
+    }
+
+    /// Frees `bytes` of the pool's budget by evicting cached records. Says whether enough is free
+    /// now. The caches fill the budget, so this must be called before every allocation. Work that
+    /// must not wait, such as a transaction marker, ignores the result and overdraws the budget.
+    pub fn make_room(&mut self, bytes: usize) -> bool {
+        while !self.core.pool().has_room(bytes) {
+            if !self.evict() {
+                self.disk.is_short_of_memory = true;
+                return self.core.pool().free_bytes() >= bytes;
+            }
+        }
+        true
+    }
+
+    /// Evicts one chunk from the caches of written and of read records. Says whether they had one.
+    pub fn evict(&mut self) -> bool {
+        let budget = self.core.pool().budget_bytes();
+        let reads = &mut self.disk.read_cache;
+        reads.evict(budget, self.logs.oldest_serial())
+            || self.logs.evict_oldest()
+            || reads.evict(budget, None)
+            || self.downloads.evict(self.core.steady_ms())
+    }
+
+    /// Frees memory for a request with `bytes` of records. Returns whether the request may begin.
+    ///
+    /// A large request needs no more free memory than one of a megabyte, and overdraws the budget
+    /// with the rest. So it gets through any shard, and small requests cannot starve it.
+    pub fn make_room_for_records(&mut self, bytes: usize) -> bool {
+        let wanted = bytes + MEMORY_RESERVE;
+        caches::avoid_page_faults(self, wanted);
+        let has_room = self.make_room(wanted) || {
+            let pool = self.core.pool();
+            pool.free_bytes() >= (CHUNK_BYTES_MAX + MEMORY_RESERVE).min(pool.budget_bytes() / 2)
+        };
+        has_room && !self.has_backlogged_dir()
+    }
+
+    /// How many bytes the unread responses of this shard may [pin](crate::memory::readers). They may have
+    /// records of any shard, so they pin nothing new while any shard is short of memory.
+    pub fn pinnable_bytes(&mut self) -> usize {
+        match self.shared.pressure.short_shards.load(Relaxed) {
+            0 => self.core.pool().budget_bytes() / PINNED_SHARE,
+            _ => 0,
+        }
+    }
+
+    /// The part of the pool that the unwritten records of one log directory may take, in bytes.
+    pub fn memory_per_dir(&mut self) -> u64 {
+        (self.core.pool().budget_bytes() / self.shared.dirs.open.len()) as u64
+    }
+
+    /// Whether producers have to wait for one of several disks. Otherwise a disk that hangs would
+    /// keep all memory. Once that disk is down, its records are refused, and the others go on.
+    fn has_backlogged_dir(&mut self) -> bool {
+        self.shared.dirs.are_several() && {
+            let limit = self.memory_per_dir() / 4 * 3;
+            let mut dirs = self.logs.by_dir.iter().zip(&self.shared.dirs.open);
+            dirs.any(|(sums, dir)| sums.held_bytes > limit && !dir.is_down())
+        }
+    }
+
+    /// The counters to update for a topic: those of the leader's log if it is open here, otherwise
+    /// those kept per topic or for deleted topics.
+    pub fn topic_counts(&mut self, place: Place, topic: Uuid) -> &mut TopicCounters {
+        if let Place::Leader(slot) = place
+            && let Some(hosted) = self.logs.get_mut(slot)
+        {
+            return &mut hosted.counts;
+        }
+        if self.world.topics.with_id(topic).is_some() {
+            self.counters.apart.entry(topic).or_default()
+        } else {
+            &mut self.counters.gone
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! What all shards of a process share. Nothing in it is locked on the data path.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ringlog_cluster::membership::handle::Cluster;
+use ringlog_config::Config;
+use ringlog_coordinators::share::session::Sessions;
+use ringlog_dirs::log_dirs::LogDirs;
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::cluster::throttle::Throttle;
+use ringlog_metadata::quota::Buckets;
+use ringlog_metrics::Snapshot;
+use ringlog_metrics::bucket::BucketTraffic;
+use ringlog_metrics::offline::Offline;
+use ringlog_metrics::outcomes::Outcomes;
+use ringlog_metrics::status::{Findings, ProcessStatus, SharedStatus};
+use ringlog_net::connections::Connections;
+use ringlog_partition::datadir::PartitionEnd;
+use ringlog_storage::producer::ProducerHistory;
+
+use crate::memory::congestion::Congestion;
+
+/// The state of the process.
+pub struct Shared {
+    /// The configuration.
+    pub config: Config,
+    /// What the shards share with the membership thread.
+    pub cluster: Arc<Cluster>,
+    /// What `/health` and `/metrics` show beside the shards' own figures.
+    pub status: Arc<SharedStatus>,
+    /// Judges this many shards as `/health` does, from the snapshots of those that have answered.
+    pub diagnose: fn(usize, Vec<Snapshot>, ProcessStatus) -> Findings,
+    /// The requests that keep failing. A shard adds to them once a second.
+    pub outcomes: Mutex<Outcomes>,
+    /// The log directories.
+    pub dirs: Arc<LogDirs>,
+    /// The connections of all shards, and their limits.
+    pub connections: Connections,
+    /// The use of quotas. A connection keeps its buckets, and records its use without this lock.
+    pub quota_buckets: Mutex<Buckets>,
+    /// What the shards are short of.
+    pub pressure: Pressure,
+    /// How many shards are in a round of compaction.
+    pub cleaning_shards: AtomicUsize,
+    /// The partitions that take no writes.
+    pub offline: Arc<Offline>,
+    /// How many shards may still forward records to other shards. A shutdown waits for this to
+    /// reach 0.
+    pub answering: AtomicUsize,
+    /// The state of tiered storage.
+    pub tier: SharedTier,
+    /// The producer ids that the logs knew at the start, although the metadata had not given them
+    /// out. There are such ids after the metadata was restored from a backup.
+    pub taken_producer_ids: BTreeSet<i64>,
+    /// The share sessions. A connection keeps its session, and uses it without the table's lock.
+    pub share_sessions: Sessions,
+    /// The closed logs that each shard hands over when it stops.
+    pub closed: Mutex<Vec<Vec<ClosedLog>>>,
+}
+
+impl Shared {
+    /// Locks the outcomes of requests.
+    pub fn outcomes(&self) -> MutexGuard<'_, Outcomes> {
+        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the table of quota buckets.
+    pub fn buckets(&self) -> MutexGuard<'_, Buckets> {
+        self.quota_buckets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What the shards tell each other about their shortages, because one shard's clients use the
+/// memory of the others.
+#[derive(Debug, Default)]
+pub struct Pressure {
+    /// The topics whose producers have to wait.
+    pub congestion: Congestion,
+    /// How many batches are being checked on helper threads.
+    pub checks: AtomicUsize,
+    /// How many shards had too little free memory in their pool in the last tick.
+    pub short_shards: AtomicUsize,
+    /// How many of them could not read or append at all.
+    pub starved_shards: AtomicUsize,
+}
+
+/// What the shards share for tiered storage.
+#[derive(Debug, Default)]
+pub struct SharedTier {
+    /// 0 stands for a generation that is not known.
+    generation: AtomicU32,
+    /// Counts the requests to the bucket.
+    pub traffic: Arc<BucketTraffic>,
+    /// Enforces `remote.log.manager.copy.max.bytes.per.second`.
+    pub upload_throttle: Throttle,
+    /// Enforces `remote.log.manager.fetch.max.bytes.per.second`.
+    pub download_throttle: Throttle,
+}
+
+impl SharedTier {
+    /// The generation with which this cluster owns the bucket, from 1. Until it is known, the
+    /// broker neither reads nor writes any partition's objects.
+    pub fn generation(&self) -> Option<u32> {
+        Some(self.generation.load(Ordering::Relaxed)).filter(|generation| *generation > 0)
+    }
+
+    /// Lets the shards use the bucket. `None` after a generation stops them for good.
+    pub fn set_generation(&self, generation: Option<u32>) {
+        self.generation.store(generation.unwrap_or(0), Ordering::Relaxed);
+    }
+}
+
+/// One log that was closed, or could not be.
+#[derive(Clone, Debug)]
+pub struct ClosedLog {
+    /// The partition.
+    pub of: TopicPartition,
+    /// The offsets to write to the checkpoint files.
+    pub end: PartitionEnd,
+    /// Whether everything is on disk as a clean stop leaves it.
+    pub clean: bool,
+    /// Whether acknowledged records of the log are only in a journal.
+    pub needs_journal: bool,
+    /// The producer history that the log's producer snapshot does not contain.
+    pub history: Option<ProducerHistory>,
+}

@@ -1,0 +1,89 @@
+//! Open segment files are a bounded cache, so that a shard serves more partitions than it has file
+//! descriptors, and no consumer can use them up.
+//!
+//! Read handles are closed oldest first, and at the latest after [`READ_HANDLE_TTL`]. Write handles
+//! stay open until another log needs a descriptor. Then an idle log closes its handle.
+//!
+//! Invariant: a lack of descriptors delays a log's operation and never fails it, unless the broker
+//! is stopping.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_net::connections::Connections;
+use ringlog_partition::slab::Key;
+use ringlog_shard::fs::File;
+use ringlog_storage::FileId;
+
+use crate::files::segment_file::{Lease, SegmentFile};
+
+/// Descriptors that a log may need: two to write while it rolls, and one to read.
+const PER_LOG: usize = 3;
+/// A shard reserves descriptors for this many extra logs, to cover several readers of one log.
+const SPARE_LOGS: usize = 32;
+/// A read handle is closed this long after it was opened; opening it again costs microseconds.
+const READ_HANDLE_TTL: Duration = Duration::from_secs(10);
+
+/// File system work of a log for a helper thread. It can be repeated.
+pub type FileJob = Box<dyn Fn() -> io::Result<Option<SegmentFile>> + Send>;
+
+/// The open segment files of one shard.
+#[derive(Default)]
+pub struct Handles {
+    /// Descriptors that the shard has reserved.
+    budget: usize,
+    /// Its clones count the descriptors that are open for writing, or being opened.
+    pub writing: Lease,
+
+    reading: BTreeMap<(Key, FileId), File>,
+    /// When each read handle was opened, oldest first. Some may be closed already.
+    opened: VecDeque<(Instant, (Key, FileId))>,
+}
+
+impl Handles {
+    /// Whether another segment may be opened for writing.
+    pub fn has_room(&self) -> bool {
+        Arc::strong_count(&self.writing) <= (self.budget / PER_LOG * 2).max(2)
+    }
+
+    /// Keeps a handle for reading; the oldest makes room for it.
+    pub fn keep_reader(&mut self, now: Instant, segment: (Key, FileId), file: File) {
+        while self.opened.len() >= self.budget / PER_LOG && self.close_oldest_reader() {}
+        if self.reading.insert(segment, file).is_none() {
+            self.opened.push_back((now, segment));
+        }
+    }
+
+    /// Closes the read handles of a log: deleted files take space until then.
+    pub fn close_readers(&mut self, slot: Key) {
+        let of_log = (slot, FileId(0))..=(slot, FileId(u32::MAX));
+        self.reading.extract_if(of_log, |_, _| true).for_each(drop);
+    }
+
+    /// An open handle for reading that segment, if there is one.
+    pub fn reader(&self, segment: (Key, FileId)) -> Option<&File> {
+        self.reading.get(&segment)
+    }
+
+    /// Reserves descriptors for a shard that has `logs` logs and is one of `shards`.
+    pub fn reserve(&mut self, connections: &Connections, shards: usize, logs: usize) {
+        let wanted = (logs + SPARE_LOGS) * PER_LOG;
+        if wanted != self.budget {
+            self.budget = connections.reserve_descriptors(self.budget, wanted, shards);
+        }
+    }
+
+    /// Closes old read handles, or all of them if descriptors have run out.
+    pub fn expire_readers(&mut self, now: Instant, have_run_out: bool) {
+        let life = if have_run_out { Duration::ZERO } else { READ_HANDLE_TTL };
+        while self.opened.front().is_some_and(|(at, _)| *at + life <= now) {
+            self.close_oldest_reader();
+        }
+    }
+
+    fn close_oldest_reader(&mut self) -> bool {
+        self.opened.pop_front().map(|(_, segment)| self.reading.remove(&segment)).is_some()
+    }
+}

@@ -1,0 +1,128 @@
+//! The state of a multi-step disk read.
+
+use std::io;
+
+use ringlog_partition::replica::pusher::LinkId;
+use ringlog_partition::slab::Key;
+use ringlog_shard::buf::Slice;
+use ringlog_shard::fs::File;
+use ringlog_storage::{DiskPlan, FileId, ReadPlan, TimeAnswer};
+use ringlog_wire::batch::BatchError;
+use ringlog_wire::link::StreamId;
+
+use crate::files::read_cache::SegmentOffset;
+use crate::memory::account::Charge;
+
+/// Read buffers, including those of the read cache, may use 1/2 of the pool. So clients that fetch
+/// a lot and never read their responses cannot block producers, and the records that were written
+/// last stay cached whatever is read.
+pub const READING_SHARE: usize = 2;
+
+/// The most bytes in one disk read, which is the capacity of a read buffer.
+pub const READ_BYTES_MAX: usize = 1 << 20;
+
+/// The request that a read serves.
+#[derive(Clone, Copy, Debug)]
+
+pub enum ReadFor {
+    /// Entry `at` of a fetch, in the given pass.
+    Fetch { request: Key, pass: u32, at: usize, from: i64, upto: i64, bytes_max: usize },
+    /// The load of a coordinator, identified by its log and its incarnation.
+    Load { slot: Key, incarnation: u64, from: i64, upto: i64, bytes_max: usize },
+    /// The next push of a stream on a peer link, from the log in `slot`.
+    Push { link: LinkId, stream: StreamId, slot: Key, from: i64, upto: i64, bytes_max: usize },
+    /// A search by time.
+    Offsets { request: Key, at: usize, target: i64, from: i64, upto: i64 },
+}
+
+impl ReadFor {
+    /// The start offset, end offset and byte limit of the read. Returns `None` for a timestamp
+    /// search.
+    pub fn range(&self) -> Option<(i64, i64, usize)> {
+        match *self {
+            ReadFor::Fetch { from, upto, bytes_max, .. }
+            | ReadFor::Push { from, upto, bytes_max, .. }
+            | ReadFor::Load { from, upto, bytes_max, .. } => Some((from, upto, bytes_max)),
+            ReadFor::Offsets { .. } => None,
+        }
+    }
+}
+
+/// A read in progress.
+#[derive(Clone, Debug)]
+pub struct ColdRead {
+    /// The log.
+    pub slot: Key,
+    /// The request that the read serves.
+    pub purpose: ReadFor,
+    /// The next step of the read.
+    pub plan: ReadPlan<Slice>,
+}
+
+impl ColdRead {
+    /// Where the wanted records begin. Returns `None` for a timestamp search, and if the plan needs
+    /// no file.
+    pub fn start(&self) -> Option<SegmentOffset> {
+        Some(((self.slot, self.file()?), self.purpose.range()?.0))
+    }
+
+    /// The segment that the plan reads, if it needs a file.
+    pub fn file(&self) -> Option<FileId> {
+        match &self.plan {
+            ReadPlan::Disk(plan) => Some(plan.file),
+            ReadPlan::Index(plan) => Some(plan.file),
+            ReadPlan::Memory { .. } | ReadPlan::Empty => None,
+        }
+    }
+}
+
+/// The recipient of a disk read.
+#[derive(Debug)]
+pub enum ReadOwner {
+    /// A request is waiting for the read.
+    Request(ColdRead),
+    /// A read-ahead that no request has asked for yet.
+    Ahead(SegmentOffset, DiskPlan),
+}
+
+impl ReadOwner {
+    /// The slot of the log that is read.
+    pub fn slot(&self) -> Key {
+        match self {
+            ReadOwner::Request(read) => read.slot,
+            ReadOwner::Ahead(((slot, _), _), _) => *slot,
+        }
+    }
+
+    /// See [`ColdRead::start`].
+    pub fn start(&self) -> Option<SegmentOffset> {
+        match self {
+            ReadOwner::Request(read) => read.start(),
+            ReadOwner::Ahead(start, _) => Some(*start),
+        }
+    }
+}
+
+/// The result of a read step on the helper thread.
+#[derive(Debug)]
+pub enum BlockingRead {
+    /// A handle to a segment.
+    File(FileId, io::Result<File>),
+    /// The two index files of a segment.
+    Index(FileId, io::Result<(Vec<u8>, Vec<u8>)>),
+    /// More bytes than a read buffer holds, with the charge for them.
+    Large(DiskPlan, io::Result<Vec<u8>>, Charge),
+    /// The result of a timestamp search in a compressed batch: a match, or the offset at which to
+    /// continue.
+    Searched(Result<Result<TimeAnswer, i64>, BatchError>),
+}
+
+/// Limits a first read to the size of one read buffer; the whole batches in that range are a valid
+/// result. If not even one batch fits, the log asks for a larger read, which runs on the helper
+/// thread.
+pub fn within_a_read(mut plan: ReadPlan<Slice>) -> ReadPlan<Slice> {
+    if let ReadPlan::Disk(plan) = &mut plan {
+        plan.bytes = plan.bytes.min(READ_BYTES_MAX);
+    }
+    plan
+}

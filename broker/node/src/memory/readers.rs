@@ -1,0 +1,183 @@
+//! Keeps slow consumers from holding the memory that others need.
+//!
+//! Records are sent without a copy, so a response *pins* its chunks until its client has read it.
+//! Responses may pin only a small part of the pool. As that part fills up, they become smaller, and
+//! then their records are copied out of the pool. A client may hold as many bytes of copies as it
+//! leaves free. Beyond that, its fetches wait, and read their records again later.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ringlog_metrics::waits;
+use ringlog_metrics::waits::{Client, Wait, Waiting};
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use rustc_hash::FxHashMap;
+
+use crate::memory::account::{Account, Charge, Use};
+
+/// A connection may always get this many bytes of records.
+const RESPONSE_BYTES_MIN: usize = 64 << 10;
+/// A slice counts as pinning at most this many times its size. A read buffer is no larger than
+/// that, and the small slices of recent records share their chunks with many others.
+const PIN_FACTOR_MAX: usize = 4;
+/// A copied response takes at most 1/32 of the room, so that there is room for many slow consumers.
+const COPY_SHARE: usize = 32;
+/// A consumer that has not asked again for this long no longer counts as waiting.
+const WAIT_FORGOTTEN: Duration = Duration::from_secs(5);
+
+/// The records of one response.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Payload {
+    /// Their size.
+    pub bytes: usize,
+    /// About how many bytes of the pool they pin.
+    pinned: usize,
+}
+
+impl Payload {
+    /// Measures the records in `slices`.
+    pub fn of<'a>(slices: impl Iterator<Item = &'a Slice>) -> Payload {
+        slices.fold(Payload::default(), |sum, slice| Payload {
+            bytes: sum.bytes + slice.len(),
+            pinned: sum.pinned + slice.chunk_bytes().min(PIN_FACTOR_MAX * slice.len()),
+        })
+    }
+}
+
+/// A connection that has asked for records.
+struct Reader {
+    client: Client,
+    pinned: usize,
+    copied: usize,
+    /// Whether the records of its latest response are to be copied.
+    is_copied: bool,
+    /// From when to when its fetches have found no room.
+    withheld: Option<std::ops::Range<Instant>>,
+}
+
+/// The unread records of one shard's connections. Every `pinnable` is the number of bytes that they
+/// may pin together.
+pub struct Readers {
+    account: Account,
+    by_connection: FxHashMap<ConnId, Reader>,
+    pinned: usize,
+    copied: Charge,
+    copied_by_client: BTreeMap<Client, usize>,
+    has_withheld: bool,
+}
+
+impl Readers {
+    /// The state of a shard without connections.
+    pub fn new(account: &Account) -> Readers {
+        Readers {
+            account: account.clone(),
+            by_connection: FxHashMap::default(),
+            pinned: 0,
+            copied: account.charge(Use::SlowReaders, 0),
+            copied_by_client: BTreeMap::new(),
+            has_withheld: false,
+        }
+    }
+
+    /// Notes whom a connection belongs to, before its first fetch.
+    pub fn register(&mut self, conn: ConnId, client: impl FnOnce() -> Client) {
+        self.by_connection.entry(conn).or_insert_with(|| Reader {
+            client: client(),
+            pinned: 0,
+            copied: 0,
+            is_copied: false,
+            withheld: None,
+        });
+    }
+
+    /// How many bytes of records the next response of `conn` should have at most.
+    pub fn bytes_max(&self, conn: ConnId, pinnable: usize) -> usize {
+        let to_pin = pinnable.saturating_sub(self.pinned) / 2;
+        to_pin.max(self.room_for_copies(conn) / COPY_SHARE).max(RESPONSE_BYTES_MIN)
+    }
+
+    fn room_for_copies(&self, conn: ConnId) -> usize {
+        let reader = self.by_connection.get(&conn);
+        let own = reader.and_then(|it| self.copied_by_client.get(&it.client));
+        self.account.room(Use::SlowReaders).saturating_sub(*own.unwrap_or(&0))
+    }
+
+    /// Whether `conn` may get these records now. A large batch needs no more room than a small
+    /// one, so that it cannot be starved. It overdraws the account with the rest.
+    pub fn admit(&mut self, now: Instant, conn: ConnId, records: Payload, pinnable: usize) -> bool {
+        let has_room = records.bytes <= RESPONSE_BYTES_MIN
+            || self.pinned + records.pinned <= pinnable
+            || self.room_for_copies(conn) > 0;
+        if !has_room && let Some(reader) = self.by_connection.get_mut(&conn) {
+            self.has_withheld = true;
+            reader.withheld.get_or_insert(now..now).end = now;
+        }
+        has_room
+    }
+
+    /// Counts the records of a response, and decides whether they are copied.
+    pub fn add(&mut self, conn: ConnId, records: Payload, pinnable: usize) {
+        let Some(reader) = self.by_connection.get_mut(&conn) else { return };
+        reader.withheld = None;
+        reader.is_copied = self.pinned + records.pinned > pinnable;
+        if !reader.is_copied {
+            reader.pinned += records.pinned;
+            self.pinned += records.pinned;
+        } else if records.bytes > 0 {
+            reader.copied += records.bytes;
+            self.copied.set(self.copied.bytes() + records.bytes);
+            *self.copied_by_client.entry(reader.client.clone()).or_default() += records.bytes;
+        }
+    }
+
+    /// Whether the records of the connection's latest response are to be copied.
+    pub fn is_copied(&self, conn: ConnId) -> bool {
+        self.by_connection.get(&conn).is_some_and(|reader| reader.is_copied)
+    }
+
+    /// Whether any records are counted for `conn`.
+    pub fn holds_memory(&self, conn: ConnId) -> bool {
+        self.by_connection.get(&conn).is_some_and(|reader| reader.pinned + reader.copied > 0)
+    }
+
+    /// Stops counting what `conn` has sent. It still has `unsent` bytes of responses.
+    pub fn settle(&mut self, conn: ConnId, unsent: usize) {
+        let Some(reader) = self.by_connection.get_mut(&conn) else { return };
+        let unpinned = reader.pinned.saturating_sub(PIN_FACTOR_MAX * unsent);
+        reader.pinned -= unpinned;
+        self.pinned -= unpinned;
+        let freed = reader.copied.saturating_sub(unsent);
+        if freed > 0 {
+            reader.copied -= freed;
+            self.copied.set(self.copied.bytes() - freed);
+            let own = self.copied_by_client.get_mut(&reader.client).expect("it was counted");
+            *own -= freed;
+            if *own == 0 {
+                self.copied_by_client.remove(&reader.client);
+            }
+        }
+    }
+
+    /// Forgets a connection that has ended.
+    pub fn closed(&mut self, conn: ConnId) {
+        self.settle(conn, 0);
+        self.by_connection.remove(&conn);
+    }
+
+    /// Whether a fetch has found no room since the last call.
+    pub fn take_shortage(&mut self) -> bool {
+        std::mem::take(&mut self.has_withheld)
+    }
+
+    /// The consumers that wait for room.
+    pub fn waits(&self, now: Instant) -> Vec<Waiting> {
+        let mut list = Vec::new();
+        for Reader { client, withheld, .. } in self.by_connection.values() {
+            if let Some(time) = withheld.as_ref().filter(|it| now < it.end + WAIT_FORGOTTEN) {
+                waits::tally(&mut list, Wait::FetchMemory, now - time.start, || client.to_string());
+            }
+        }
+        list
+    }
+}

@@ -1,0 +1,189 @@
+//! Events, which let one component of a shard notify another without depending on it. `parts.rs`
+//! delivers all events before the shard takes its next request, message or completion.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_api::Reply;
+use ringlog_api::fetch::Fetched;
+use ringlog_api::partitions::{Found, OffsetFound};
+use ringlog_coordinators::Markers;
+use ringlog_coordinators::group::share::PartitionId;
+use ringlog_coordinators::group::streams::TopicCreation;
+use ringlog_coordinators::share::state::{ShareKey, StateRequest, StateResult};
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::replica::Advanced;
+use ringlog_partition::slab::Key;
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::create_topics::CreatableTopic;
+use ringlog_wire::api::list_transactions::{Question, TransactionState};
+
+use crate::files::read::{ColdRead, ReadFor};
+use crate::message::CoordinatorCaller;
+
+/// A leader's request to a transaction coordinator to confirm that these partitions belong to the
+/// transaction.
+pub struct Verification {
+    /// Who gets the answer.
+    pub caller: CoordinatorCaller,
+    pub transactional_id: String,
+    /// The producer's id and epoch.
+    pub producer: (i64, i16),
+    pub partitions: Vec<(String, i32)>,
+    /// Whether missing partitions are added to the transaction (KIP-890).
+    pub add: bool,
+}
+
+/// A transaction's markers for the partitions that one other broker leads.
+pub struct RemoteMarker {
+    /// The key of the pending request that gets a result for each partition.
+    pub call_key: Key,
+    pub markers: Markers,
+}
+
+/// A leader's questions about open transactions, for the coordinators of one other broker.
+pub struct Inquiry {
+    pub caller: CoordinatorCaller,
+    pub broker: i32,
+    /// The partitions of `__transaction_state` that the broker is believed to lead.
+    pub coordinators: Vec<i32>,
+    pub questions: Vec<Question>,
+}
+
+/// An inquiry for which an Apache broker has listed the producers' transactional ids.
+pub struct ListedInquiry {
+    pub inquiry: Inquiry,
+    pub listed: Vec<TransactionState>,
+}
+
+/// The part of this shard that gets the answer of a share coordinator.
+#[derive(Clone, Copy, Debug)]
+pub enum StateCaller {
+    /// The share partition with this key.
+    Partition(Key),
+    /// The question of the metrics that has this key.
+    Metrics(Key),
+    /// The call of a share group with this key, for one of its partitions.
+    Group(Key, PartitionId),
+    /// A DescribeShareGroupOffsets request, with the positions of a group and of its partition.
+    Offsets(Key, usize, usize),
+}
+
+/// Asks the leader of some partitions for their high watermarks.
+pub struct EndLookup {
+    /// The key of the DescribeShareGroupOffsets request that gets the answer.
+    pub call: Key,
+    /// The partitions with the names of their topics, sorted by topic.
+    pub partitions: Vec<(Arc<str>, TopicPartition)>,
+}
+
+/// A request to a share coordinator that runs on another broker.
+pub struct RemoteStateCall {
+    /// The key of the call that gets the answer.
+    pub call: Key,
+    pub key: ShareKey,
+    pub request: StateRequest,
+    /// When the request fails if it has not been sent.
+    pub expires_at: Instant,
+}
+
+/// How long the broker waits for the replication of dead letters.
+pub const DEAD_LETTERS_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A batch of dead letters on its way to their topic (KIP-1191).
+pub struct DeadLetters {
+    /// The key of the share partition that gets [`ShareEvent::DeadLettersWritten`].
+    pub sender: Key,
+    /// The name of the dead-letter topic.
+    pub topic: String,
+    pub to: TopicPartition,
+    pub batch: Vec<u8>,
+}
+
+/// Something that another part of the same shard has to act on.
+pub enum Event {
+    /// A partition has waiters or watchers to notify, outside of a commit.
+    Advanced(Key, Advanced),
+    /// The reply to a piece of this connection's long request.
+    PieceAnswered(ConnId, Box<Reply<Slice>>),
+    /// This node leads the partition in this slot, in a new epoch or with a newly opened log.
+    Elected(Key),
+    /// A leadership has ended: its epoch is over, or the log has failed or is being deleted.
+    Resigned(Key),
+    /// This node follows the partition from the given leader, in a new epoch or with a newly opened
+    /// log.
+    Follow(TopicPartition, i32),
+    /// The tiered replica in this slot has been given its role.
+    TierRole(Key),
+    /// The leader of a tiered partition has compared its log with the bucket, and may serve now.
+    Reconciled(TopicPartition),
+    /// A follower cannot append its leader's records, because the disk is nearly full.
+    NoSpaceToFollow(TopicPartition),
+    /// Markers must be sent to the broker with this id.
+    SendMarker(i32, RemoteMarker),
+    /// A verification must be sent to the broker with this id.
+    SendVerification(i32, Verification),
+    /// An inquiry must be sent to its broker.
+    SendInquiry(Inquiry),
+    /// The broker of an inquiry must describe the ids that it has listed.
+    DescribeListed(ListedInquiry),
+    /// A coordinator has confirmed this epoch, but the log has an earlier transaction open.
+    Superseded { slot: Key, producer_id: i64, epoch: i16 },
+    /// Asks the share coordinator of a share partition, wherever it runs. Retriable errors are
+    /// retried for about 10 seconds.
+    AskShareState(StateCaller, ShareKey, StateRequest),
+    /// The one answer to [`Event::AskShareState`].
+    ShareStateAnswered(StateCaller, StateResult),
+    /// A request to a share coordinator must be sent to the broker with this id.
+    SendShareState(i32, RemoteStateCall),
+    /// The broker with this id, which may be this one, must be asked for the ends of its logs.
+    FindEnds(i32, EndLookup),
+    /// An operation of the log in this slot has failed.
+    LogFailed(Key),
+    /// Asks the disk reader to read batches.
+    Read(ColdRead),
+    /// A read from the disk has ended. No slices mean that there was no memory for them.
+    ReadDone(ReadFor, Result<Vec<Slice>, ErrorCode>),
+    /// Something concerns the share partitions.
+    Share(ShareEvent),
+    /// A read of the log in this slot has found a damaged batch at this offset. The read has ended.
+    Damaged(Key, i64, ReadFor),
+    /// A read has found no records before the next segment, which begins at this offset.
+    Gap(ColdRead, i64),
+    /// The log in this slot may be damaged, and should be checked.
+    Verify(Key),
+    /// A damaged segment of the log in this slot was repaired.
+    Repaired(Key),
+    /// Asks for the next step of a timestamp search, if its client is still connected.
+    Search(ColdRead),
+    /// A search by time has ended, for entry `at` of that lookup.
+    SearchDone { request: Key, at: usize, found: Found },
+    /// The coordinator of (slot, incarnation) has decided a transaction.
+    WriteMarkers((Key, u64), Markers),
+    /// The coordinator in this slot needs the internal topics of a streams group.
+    CreateTopics(Key, Box<TopicCreation>),
+}
+
+/// An event of the share partitions.
+pub enum ShareEvent {
+    /// The share partition with this key gets what its read from this offset has found on the disk.
+    Read(Key, i64, Box<Fetched>),
+    /// The share partition with this key gets the result of its search for a start offset.
+    StartFound(Key, OffsetFound),
+    /// Some share partition may be able to write dead letters now.
+    DeadLettersDue,
+    /// Dead letters must be written, on this broker or on another one.
+    WriteDeadLetters(DeadLetters),
+    /// The write of this share partition's dead letters has ended, with `acks=all`.
+    DeadLettersWritten(Key, ErrorCode),
+    /// The controller must create a dead-letter topic.
+    CreateDeadLetterTopic(CreatableTopic),
+}
+
+impl From<ShareEvent> for Event {
+    fn from(event: ShareEvent) -> Event {
+        Event::Share(event)
+    }
+}

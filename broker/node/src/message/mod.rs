@@ -1,0 +1,440 @@
+//! The messages that reach a shard from other threads: from other shards over the bus, and from
+//! helper threads when its jobs complete.
+//!
+//! Invariant: except for the one-way messages of peer links, every request between shards is
+//! answered exactly once, with the key that it carried. An answer whose key is no longer in use is
+//! ignored. The number of such messages in flight is bounded by connections × requests in flight.
+
+pub mod event;
+pub mod share;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use ringlog_api::fetch::{Fetched, PartitionFetch, Requester};
+use ringlog_api::outcome::Wrapped;
+use ringlog_api::partitions::{Answer, OffsetFound, OffsetLookup, PartitionRequest};
+use ringlog_cluster::membership::handle::Notice;
+use ringlog_coordinators::group::OffsetsCursor;
+use ringlog_coordinators::txn;
+use ringlog_dirs::scheduler::Ticket;
+use ringlog_metadata::access::Subject;
+use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_metrics::Query;
+use ringlog_partition::datadir::PartitionEnd;
+use ringlog_partition::datadir::several::MoveNames;
+use ringlog_partition::fetch_session::FetchSession;
+use ringlog_partition::replica::Acks;
+use ringlog_partition::replica::pusher::LinkId;
+use ringlog_partition::slab::Key;
+use ringlog_partition::tier::backup::{Draft, Sealed};
+use ringlog_partition::tier::read_cache::{Content, Download, Fault};
+use ringlog_partition::tier::{bucket, replica};
+use ringlog_partition::validate::ProduceError;
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
+use ringlog_storage::{
+    AbortedPlan, AbortedSearch, Checked, CopyError, DiskError, Log, LogCopy, OpenError, Piece,
+    RecoveryReport, Refill, SegmentCheck, Stored, Upload, UploadError,
+};
+use ringlog_wire::error::ErrorCode;
+use ringlog_wire::link::{Push, Report};
+
+use crate::files::handles::FileJob;
+use crate::files::read::{BlockingRead, ColdRead};
+use crate::files::segment_file::SegmentFile;
+use crate::memory::pool::LogMemory;
+use crate::message::share::ShareMessage;
+
+/// A shard's core with our messages.
+pub type ShardCore = ringlog_shard::Core<ShardMessage>;
+
+/// Anything that reaches a shard from another thread.
+pub enum ShardMessage {
+    /// A part of another shard has a request or an answer.
+    Part(Message),
+    /// A job of this shard on a helper thread has ended.
+    Completed(Box<Completion>),
+    /// The membership thread has news of the cluster.
+    Cluster(Notice),
+    /// Someone asks for this shard's figures.
+    Query(Query),
+}
+
+/// The recipient of a produce request's results.
+#[derive(Clone, Copy, Debug)]
+pub enum ProduceFor {
+    /// The request under this key, with acks = 1 or all.
+    Request(Key, Acks),
+    /// The request has acks = 0, so no response is sent. This connection is closed if any part is
+    /// refused (rule 11 of `wire/PROTOCOL.md`).
+    Nobody(ConnId),
+}
+
+/// The parts of a produce request whose partitions another shard owns.
+pub struct Forwarded {
+    pub on_behalf: ProduceFor,
+    /// The request's version.
+    pub version: i16,
+    pub transactional_id: Option<Arc<str>>,
+    pub parts: Vec<ProducePart>,
+}
+
+/// One partition's records from a produce request, on their way to the owning shard.
+#[derive(Debug)]
+pub struct ProducePart {
+    /// The partition's position in the request.
+    pub entry: u32,
+    /// The partition to append to.
+    pub to: TopicPartition,
+    /// The records as the client sent them.
+    pub records: Bytes,
+    /// Whether earlier records were refused because the partition was not known yet.
+    pub is_overtaking: bool,
+}
+
+/// The result for one partition of a produce request.
+#[derive(Clone, Debug)]
+pub struct Produced {
+    /// The partition's position in the request.
+    pub entry: u32,
+    /// The error code, or `ErrorCode::None` on success.
+    pub error: ErrorCode,
+    /// Details of the error. The number of records that they list is bounded.
+    pub refusal: Option<Box<ProduceError>>,
+    /// The first record's offset, -1 on error.
+    pub base_offset: i64,
+    /// The broker's timestamp if the topic uses `LogAppendTime`, otherwise -1.
+    pub log_append_time: i64,
+    /// The log's first offset, -1 on error.
+    pub log_start: i64,
+}
+
+impl Produced {
+    /// The result for records that were not appended, or whose fate is unknown.
+    pub fn failed(entry: u32, error: ErrorCode, refusal: Option<Box<ProduceError>>) -> Produced {
+        let none = -1;
+        Produced {
+            entry,
+            error,
+            refusal,
+            base_offset: none,
+            log_append_time: none,
+            log_start: none,
+        }
+    }
+}
+
+/// A shard's part of a fetch that another shard serves.
+#[derive(Debug)]
+pub struct FetchPart {
+    /// The fetch's key on the shard that received it.
+    pub request: Key,
+    /// The fetch's current pass over its partitions. Results of an earlier pass are ignored.
+    pub pass: u32,
+    /// When the shard must answer, even if some of its disk reads have not ended.
+    pub cut_at: Option<std::time::Instant>,
+    /// The most bytes to return for all partitions together.
+    pub bytes_max: usize,
+    /// The isolation level of the fetch.
+    pub isolation: Isolation,
+    /// Who sent the fetch.
+    pub requester: Requester,
+    /// The fetch session, if any. With a session, each partition that changes is reported once, by
+    /// its position in the session. Without a session, the fetch is woken once when there is more
+    /// data.
+    pub session: Option<Key>,
+    /// The partitions to read.
+    pub fetches: Vec<PartitionFetch>,
+}
+
+/// A message that moves a fetch session to the shard of its client's new connection.
+#[derive(Debug)]
+pub enum Handover {
+    /// Asks for the session `id`, if `subject` may use it. Without a `request`, the client has
+    /// closed the session, and there is no answer.
+    Ask { request: Option<Key>, id: i32, subject: Option<Subject> },
+    /// The answer, with the session if the shard had it.
+    Answer { request: Key, session: Option<Box<FetchSession>> },
+}
+
+/// A request to one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestEntry {
+    /// The position of this entry in the client's request.
+    pub entry: u32,
+    /// The partition that is addressed.
+    pub of: TopicPartition,
+    /// The operation to perform.
+    pub subrequest: PartitionRequest,
+}
+
+/// One partition's response, on its way back to the requesting shard.
+#[derive(Clone, Debug)]
+pub struct Answered {
+    /// The position of the entry that this response belongs to.
+    pub entry: u32,
+    /// The result, or a Kafka error code.
+    pub result: Result<Answer, ErrorCode>,
+}
+
+/// What waits for the checkpoint files to be written.
+#[derive(Debug)]
+pub enum AfterCheckpoint {
+    /// The given entries of a DeleteRecords request.
+    Deletions { request: Key, entries: Vec<u32> },
+    /// The truncation of a follower's log in this directory.
+    Truncation(usize, TopicPartition),
+    /// The last step of the move of the log that had this slot.
+    Move(Key),
+    /// The followers in these slots, which then report these log start offsets to their leaders.
+    LogStarts(Vec<(Key, i64)>),
+}
+
+/// The component of the requesting shard that gets a coordinator's response.
+#[derive(Clone, Copy, Debug)]
+pub enum CoordinatorCaller {
+    /// A client's request, and the position of the entry within that request.
+    Client(Key, usize),
+    /// Records that wait for their transaction to be verified.
+    Produce(Key),
+    /// Offsets that wait for their transaction to be verified.
+    OffsetCommit(Key),
+    /// The round of questions about open transactions that has this number.
+    Inquiry(u64),
+    /// A call of this node to a share coordinator.
+    ShareState(Key),
+    /// A DescribeShareGroupOffsets request, and the position of the group within that request.
+    ShareOffsets(Key, usize),
+}
+
+impl Message {
+    /// The answer to questions about open transactions. A missing finding counts as no answer.
+    pub fn findings(caller: CoordinatorCaller, findings: Vec<txn::settle::Finding>) -> Message {
+        let answer = ringlog_coordinators::Answer::Transaction(txn::Response::Findings(findings));
+        Message::Coordinated { caller, answer: Ok(answer) }
+    }
+}
+
+/// The high watermark of each partition, or why its leader has not told it.
+pub type Ends = Vec<(TopicPartition, Result<i64, ErrorCode>)>;
+
+/// The end of an attempt to open a partition's log.
+pub type Opened = Result<(Log<LogMemory>, RecoveryReport), OpenError>;
+
+/// A message between the shard that has a peer link's connection and a shard that owns some of its
+/// partitions.
+pub enum LinkMessage {
+    /// For an owner: its part of a follower's report. The token counts the reports on the bus.
+    Report(Report, Arc<()>),
+    /// For the connection's shard: headers to send, each with its records.
+    Pushes(Vec<(Push, Vec<Slice>)>),
+    /// For an owner: the connection has ended.
+    Closed,
+}
+
+/// A message between the parts of two shards. A shard also sends these to itself.
+#[allow(missing_docs, reason = "each variant says what its fields are for")]
+pub enum Message {
+    /// Asks the owner to append records. The owner answers each part in a
+    /// [`Message::Produced`]. With acks = 0 it only reports a refusal, with
+    /// [`Message::UnackedFailed`].
+    Produce(Forwarded),
+    /// A part of a produce request with acks = 0 of this connection was refused.
+    UnackedFailed { conn: ConnId, error: ErrorCode },
+    /// All answers to [`Message::Produce`] of one turn, each with the key of its request.
+    Produced(Vec<(Key, Produced)>),
+    /// Asks the owner to read partitions. The owner answers with [`Message::Fetched`], and later
+    /// sends [`Message::Wake`] or [`Message::Moved`] once when a partition has more data.
+    Fetch(FetchPart),
+    /// The answer to [`Message::Fetch`].
+    Fetched { request: Key, pass: u32, results: Vec<Fetched> },
+    /// A partition that this fetch waits for has more data.
+    Wake { request: Key },
+    /// The partitions that have changed in one turn, each as a fetch session and a position in it.
+    Moved(Vec<(Key, u32)>),
+    /// A fetch session moves between shards.
+    Handover(Box<Handover>),
+    /// Something that concerns a share partition.
+    Share(Box<ShareMessage>),
+    /// Something that concerns a peer link.
+    Link(LinkId, LinkMessage),
+    /// Asks the owner to look up offsets. The lookup is abandoned once `wanted` has no holder.
+    Offsets { request: Key, lookups: Vec<OffsetLookup>, wanted: Weak<()> },
+    /// The answer to [`Message::Offsets`].
+    OffsetsFound { request: Key, results: Vec<OffsetFound> },
+    /// The one answer to `Event::FindEnds`. A shard sends it only to itself.
+    EndsFound { request: Key, ends: Ends },
+    /// Requests to partitions that the receiving shard owns.
+    Subrequests { request: Key, entries: Vec<RequestEntry> },
+    /// The answers to [`Message::Subrequests`], in any order.
+    Answers { request: Key, answers: Vec<Answered> },
+    /// A request to the coordinator of partition `of`, which answers with [`Message::Coordinated`].
+    Coordinate {
+        caller: CoordinatorCaller,
+        of: TopicPartition,
+        subrequest: ringlog_coordinators::CoordinatorRequest,
+    },
+    /// The coordinator's answer.
+    Coordinated {
+        caller: CoordinatorCaller,
+        answer: Result<ringlog_coordinators::Answer, ErrorCode>,
+    },
+    /// Recovery points have moved.
+    RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
+    /// Asks for the reported offsets to be written to the checkpoint files of a log directory, and
+    /// for an answer after the write.
+    SaveCheckpoints(usize, AfterCheckpoint),
+    /// The answer to an [`AfterCheckpoint::Truncation`], with whether the files were written.
+    CheckpointsSaved(usize, TopicPartition, bool),
+    /// The same for an [`AfterCheckpoint::Move`].
+    MovePrepared(Key, bool),
+    /// The checkpoint files have the offsets of an [`AfterCheckpoint::LogStarts`].
+    LogStartsSaved(Vec<(Key, i64)>),
+}
+
+impl From<ShareMessage> for Message {
+    fn from(message: ShareMessage) -> Message {
+        Message::Share(Box::new(message))
+    }
+}
+
+/// A helper thread's verdict on the first waiting batch of a partition.
+pub struct CheckedBatch {
+    pub of: TopicPartition,
+    /// The batch as it must be stored.
+    pub stored: Result<Vec<u8>, ProduceError>,
+    /// The bytes that were decompressed.
+    pub inflated: u64,
+}
+
+/// The result of a job on a helper thread. A leading `usize` is a log directory.
+pub enum Completion {
+    /// The allocator has returned its free pages to the system.
+    HeapTrimmed,
+    /// A file operation of a log has ended. If it created a segment, the result is the open file.
+    LogOp { dir: usize, token: u64, job: FileJob, result: Result<Option<SegmentFile>, DiskError> },
+    /// The result of [`ringlog_storage::Rescue::run`] for the log in this slot.
+    Rescued(Key, Result<Result<(), DiskError>, DiskError>),
+    /// A background job that has moved about `bytes`.
+    Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
+    /// The check of the request under this key has ended, and it may be forwarded if that passed.
+    Checked(Key, Wrapped, Result<(), String>),
+    /// A produced batch has been checked.
+    BatchChecked(CheckedBatch),
+    /// The batch of dead letters for a share partition, with the offsets of their records.
+    DeadLetters(Key, Vec<u8>, Vec<i64>),
+    /// A step of a read from the disk.
+    Read(ColdRead, BlockingRead),
+    /// An index of aborted transactions was read for the log in `slot`. `entry_ref` is (fetch,
+    /// pass, entry).
+    AbortedIndex {
+        entry_ref: (Key, u32, usize),
+        slot: Key,
+        step: (AbortedSearch, AbortedPlan),
+        bytes: io::Result<Vec<u8>>,
+    },
+    /// A job of a backup of the metadata or of committed offsets.
+    Backup(BackupJob),
+    /// A job of log compaction.
+    Cleaner(CleanerJob),
+    /// A request to the bucket that belongs to no partition.
+    Bucket(BucketJob),
+    /// A job of a repair, with the check as the job has left it.
+    Repair(SegmentCheck, RepairJob),
+    /// A job of the tiered replica in this slot.
+    Tier(Key, TierJob),
+    /// The bucket's answer to a download, or `None` if it has no such object.
+    Download(Box<Download>, Option<Downloaded>),
+    /// An attempt to open a partition's log.
+    LogOpened(usize, TopicPartition, Box<Opened>),
+    /// A step in removing the files of deleted segments has ended. The paths are the files that
+    /// remain.
+    FilesRemoved(usize, Vec<PathBuf>, io::Result<()>),
+    /// A deleted partition's directory was handed over for removal.
+    LogRemoved(usize),
+    /// A job of a move between two log directories.
+    Move(Box<MoveJob>),
+    /// An attempt to close the log of a replica that has become tiered.
+    LogClosed(usize, TopicPartition, Result<(), DiskError>),
+    /// The free space has been measured.
+    SpaceMeasured(usize),
+    /// An attempt to write the checkpoint files.
+    CheckpointsWritten(usize, io::Result<()>),
+}
+
+/// The two directories of a log's move, and the names that it uses there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    pub of: TopicPartition,
+    pub source: usize,
+    pub target: usize,
+    pub names: MoveNames,
+}
+
+/// The result of a job of a move.
+pub enum MoveJob {
+    /// A step has ended that has copied from this segment, or has only made the directories.
+    Copied(Route, Option<Stored>, Result<LogCopy, CopyError>),
+    /// The log was closed, or could not be. The inner result says whether its copy replaces it.
+    /// The outer error says whether the log may be opened again without a restart.
+    Switched(Route, Result<Result<(), CopyError>, (DiskError, bool)>),
+    /// What a move has left was handed over for removal.
+    Discarded,
+}
+
+/// The result of a job in a round of a backup.
+pub enum BackupJob {
+    /// The bucket has answered a request.
+    Answered(bucket::Answer),
+    /// A page of offsets was added to the body, and more follow after the cursor.
+    Paged { draft: Box<Draft>, body: Vec<u8>, after: OffsetsCursor },
+    /// The offsets have passed the limit of a backup.
+    TooLarge,
+    /// The backup is encoded.
+    Sealed(Box<Sealed>),
+}
+
+/// The result of a job in a round of log compaction.
+pub enum CleanerJob {
+    /// A step has ended. If it completed a cleaned segment, the swap for that segment is included.
+    Stepped(Box<Cleaner>, Traffic, Option<Swap>),
+    /// No step was taken, because the disk is too full until deleted files have been removed.
+    NoRoom(Box<Cleaner>),
+    /// A segment was put in place, leaving these `.deleted` files.
+    Swapped(Box<Cleaner>, Swap, Result<Vec<PathBuf>, DiskError>),
+    /// The round has cleaned the log up to this offset, was cancelled (`None`), or has failed.
+    Ended(Result<Option<i64>, CleanError>),
+}
+
+/// The result of a job that checks or repairs a segment.
+pub enum RepairJob {
+    /// A step of the check has ended.
+    Checked(Result<Checked, DiskError>),
+    /// Whether the damage was overwritten.
+    Patched(Result<bool, DiskError>),
+    /// The segment that was written into a gap.
+    Refilled(Result<Box<Refill>, DiskError>),
+}
+
+/// The bucket's answer to a request that belongs to no partition.
+pub enum BucketJob {
+    /// The request was about the bucket's owner.
+    Owner(bucket::Answer),
+    /// The request was the janitor's.
+    Janitor(bucket::Answer),
+}
+
+/// The result of a download from the bucket.
+pub type Downloaded = Result<Content<Slice>, Fault>;
+
+/// The result of a job of a tiered replica.
+pub enum TierJob {
+    /// The bucket has answered a request, which has carried `part_bytes` of records.
+    Answered { ticket: replica::Ticket, part_bytes: usize, answer: bucket::Answer },
+    /// A step of an upload has read from the disk.
+    Read { ticket: replica::Ticket, upload: Box<Upload>, piece: Result<Piece, UploadError> },
+}

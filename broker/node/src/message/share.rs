@@ -1,0 +1,73 @@
+//! The messages between the shard that has a share group member's connection and the shards that
+//! own its partitions. A shard sends them to itself too. `shares/mod.rs` shows their order.
+//!
+//! `request` is always the request's key on the connection's shard, and `entry` is the position of
+//! a partition in that request.
+
+use std::sync::Arc;
+
+use ringlog_api::share_fetch::FetchBudget;
+use ringlog_coordinators::share::partition::{Acknowledgement, Acquired, Refusal};
+use ringlog_coordinators::share::session::Session;
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::slab::Key;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::ErrorCode;
+
+/// What a member does to a share partition, other than fetching.
+#[derive(Debug)]
+pub enum Change {
+    /// Its session has added the partition.
+    Join,
+    /// It acknowledges records. The owner answers with [`ShareMessage::Acknowledged`].
+    Acknowledge { request: Key, entry: u32, acknowledgements: Vec<Acknowledgement> },
+    /// Its session has ended.
+    Release,
+}
+
+/// One partition's part in a visit. The owner fills it in, and sends it back.
+#[derive(Debug)]
+pub struct Portion {
+    pub entry: u32,
+    pub of: TopicPartition,
+    /// Whether the fetch has begun with this partition.
+    pub is_first: bool,
+    /// The end of the last batch that the fetch has from this partition. A response must not have a
+    /// batch twice, or out of order.
+    pub sent_to: i64,
+    pub error: ErrorCode,
+    /// The batches that this visit adds.
+    pub slices: Vec<Slice>,
+    /// The offsets in them that the member has acquired.
+    pub acquired: Vec<Acquired>,
+    /// The share partition's key on the owner, if the fetch now waits in its queue.
+    pub queue: Option<Key>,
+    /// Whether the fetch waits there only for records that the log may have already.
+    pub awaits_backlog: bool,
+}
+
+/// A fetch's attempt to acquire records on one shard.
+#[derive(Debug)]
+pub struct Visit {
+    pub request: Key,
+    pub session: Arc<Session>,
+    pub budget: FetchBudget,
+    pub portions: Vec<Portion>,
+}
+
+/// A message about a share partition.
+#[derive(Debug)]
+pub enum ShareMessage {
+    /// For the owner: what a member does to these partitions.
+    Changes(Arc<Session>, Vec<(TopicPartition, Change)>),
+    /// The acknowledgements are stored, or have failed.
+    Acknowledged { request: Key, entry: u32, refusal: Option<Refusal> },
+    /// For the owner, which answers with [`ShareMessage::Visited`].
+    Visit(Visit),
+    /// The visit with its results.
+    Visited(Visit),
+    /// It is this fetch's turn. It must answer with a visit, or leave the queue.
+    Wake { request: Key, entry: u32 },
+    /// For the owner: the fetch leaves these queues.
+    Leave { request: Key, queues: Vec<Key> },
+}

@@ -1,0 +1,678 @@
+//! Routes requests, messages, completions and events to the components (*parts*) of a shard that
+//! own them. This module makes no decisions itself.
+
+pub mod publish;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+use ringlog_api as api;
+use ringlog_api::fetch::Grant;
+use ringlog_api::outcome::{AfterForward, Failure, Wrapped};
+use ringlog_api::partitions::Answer;
+use ringlog_api::right::Screened;
+use ringlog_api::table::{Handler, ListenerKind, Row};
+use ringlog_api::{Outcome, ReplyTo, Request, right, table};
+use ringlog_cluster::membership::handle::{Forward, MembershipMessage};
+use ringlog_coordinators::group::streams::TopicCreation;
+use ringlog_coordinators::share::state::StateResult;
+use ringlog_dirs::scheduler::Class;
+use ringlog_metadata::Delta;
+use ringlog_metrics::offline::Cause;
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_partition::replica::{Advanced, WaitsFor};
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_shard::Queue;
+use ringlog_shard::buf::{ReadBuf, Slice};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::envelope::EnvelopeRequest;
+
+use crate::context::Context;
+use crate::context::disk::{DiskWork, Queued};
+use crate::coordinators::Coordinators;
+use crate::coordinators::calls::CoordinatorCalls;
+use crate::coordinators::creations::AskedTopics;
+use crate::coordinators::share_calls::CREATION;
+use crate::disk::journal::Journals;
+use crate::disk::reader::DiskReader;
+use crate::disk::space_monitor::SpaceMonitor;
+use crate::disk::writer::{DiskWriter, note_end};
+use crate::files::read::{ColdRead, ReadFor};
+use crate::logs::checkpoints::Checkpoints;
+use crate::logs::cleaner::LogCleaner;
+use crate::logs::flushes::FlushTimers;
+use crate::logs::gaps;
+use crate::logs::lifecycle::Lifecycle;
+use crate::logs::producers::ProducerUpkeep;
+use crate::logs::pulse::Pulse;
+use crate::logs::retention::RetentionChecks;
+use crate::logs::usage::UsageMeter;
+use crate::memory::account::{Charge, Use};
+use crate::message::event::{Event, ShareEvent, StateCaller};
+use crate::message::{Answered, Completion, CoordinatorCaller, LinkMessage, Message};
+use crate::parts::publish::Publisher;
+use crate::peers::Peers;
+use crate::replication::{Replication, upkeep};
+use crate::requests::fetch::Fetches;
+use crate::requests::long_requests::LongRequests;
+use crate::requests::offsets::OffsetLookups;
+use crate::requests::partition_calls::PartitionCalls;
+use crate::requests::produce::{Landed, Produces, fail_unacked};
+use crate::shares::Shares;
+use crate::tier::{TierParts, downloads};
+
+/// The components that use the disk for all others.
+#[derive(Default)]
+pub struct DiskParts {
+    pub journals: Journals,
+    pub writer: DiskWriter,
+    pub reader: DiskReader,
+    /// One for each log directory.
+    pub spaces: Vec<SpaceMonitor>,
+    pub pulse: Pulse,
+    pub usage: UsageMeter,
+}
+
+impl DiskParts {
+    /// The components for this many log directories.
+    pub fn new(dirs: usize) -> DiskParts {
+        let spaces = (0..dirs).map(SpaceMonitor::new).collect();
+        DiskParts { journals: Journals::new(dirs), spaces, ..DiskParts::default() }
+    }
+}
+
+/// Who waits for the controller's response to a forwarded request.
+pub enum Forwarder {
+    /// A client, with the function that decides what it gets.
+    Client { to: ReplyTo, after: AfterForward, _charge: Charge },
+    /// A streams group that needs its internal topics.
+    Group(AskedTopics),
+    /// The share partitions that need the dead-letter topic with this name.
+    DeadLetters(String),
+}
+
+/// All components of a shard except its client connections.
+#[derive(Default)]
+pub struct Parts {
+    pub produces: Produces,
+    pub fetches: Fetches,
+    pub shares: Shares,
+    pub offsets: OffsetLookups,
+    pub partition_calls: PartitionCalls,
+    pub coordinators: Coordinators,
+    pub coordinator_calls: CoordinatorCalls,
+    pub long_requests: LongRequests,
+    /// The requests that wait for the controller.
+    pub forwarded: Slab<Forwarder>,
+    pub publisher: Publisher,
+    pub peers: Peers,
+    pub replication: Replication,
+    pub lifecycle: Lifecycle,
+    pub retention: RetentionChecks,
+    pub tier: TierParts,
+    pub cleaner: LogCleaner,
+    pub flushes: FlushTimers,
+    pub checkpoints: Checkpoints,
+    pub producers: ProducerUpkeep,
+    pub disk: DiskParts,
+    /// A buffer for one log's commit; only its capacity is kept.
+    pub advanced: Advanced,
+}
+
+impl Parts {
+    /// Handles a client's request. The reply goes through the outbox, now or later. `landed` is
+    /// the part of a produce request that was received into pool memory, and `grant` is what a
+    /// fetch may read. Returns how many bytes were decompressed.
+    pub fn request(
+        &mut self,
+        cx: &mut Context<'_>,
+        row: &Row,
+        request: &Request<'_>,
+        landed: Option<Landed>,
+        grant: Grant,
+    ) -> usize {
+        if let Some(list) = row.long_list(request) {
+            self.long_requests.begin(cx, list, request);
+            return 0;
+        }
+        let to = request.reply_to();
+        let mut decompressed = 0;
+        let admitted = row.right.admit(&cx.world.policy().guard(request), &cx.world.image, request);
+        match (admitted, row.handler()) {
+            (Err(refusal), _) => self.carry_out(cx, to, refusal),
+            (Ok(Some(Screened { body, complete })), handler) => {
+                let outcome = handler.run(cx.world, &Request { body: &body, ..*request });
+                self.carry_out(cx, to, right::completed(outcome, complete));
+            }
+            (Ok(None), Handler::Produce) => match api::produce::parse(request) {
+                Ok(view) => decompressed = self.produces.begin(cx, request, &view, landed),
+                Err(outcome) => self.carry_out(cx, to, outcome),
+            },
+            (Ok(None), Handler::Fetch) => match api::fetch::parse(request) {
+                Ok(view) => self.fetches.begin(cx, request, &view, grant),
+                Err(outcome) => self.carry_out(cx, to, outcome),
+            },
+            (Ok(None), Handler::Share) => match api::share_fetch::parse(cx.world, request) {
+                Ok(parsed) => self.shares.begin(cx, request, parsed, grant),
+                Err(outcome) => self.carry_out(cx, to, outcome),
+            },
+            (Ok(None), Handler::Link) => self.replication.links.report(cx, request),
+            (Ok(None), handler) => self.carry_out(cx, to, handler.run(cx.world, request)),
+        }
+        self.deliver_events(cx);
+        decompressed
+    }
+
+    fn carry_out(&mut self, cx: &mut Context<'_>, to: ReplyTo, outcome: Outcome) {
+        match outcome {
+            Outcome::Reply(reply) => cx.reply(to, reply),
+            Outcome::Close(why) => cx.close(to.conn, why),
+            Outcome::CallCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
+            Outcome::CallPartitions(call) => {
+                self.partition_calls.begin(cx, &mut self.coordinators, to, call)
+            }
+            Outcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
+            Outcome::ReadShareOffsets(call) => {
+                self.coordinator_calls.share_offsets.begin(cx, to, call)
+            }
+            Outcome::Forward(wrapped, after) => {
+                let mut wrapped = *wrapped;
+                let shard = cx.world.shard;
+                let key = self.forwarded.insert(Forwarder::Client {
+                    to,
+                    after,
+
+                    _charge: cx.account.charge(Use::Calls, wrapped.bytes),
+                });
+                match wrapped.check.take() {
+                    Some(check) => {
+                        cx.spawn_unordered(move || Completion::Checked(key, wrapped, check()))
+                    }
+                    None => cx.shared.cluster.post(MembershipMessage::Forward(Forward {
+                        shard,
+                        key,
+                        wrapped,
+                    })),
+                }
+            }
+            Outcome::Diagnose(respond) => cx.outbox.undiagnosed.push((to, respond)),
+            Outcome::TakeProducerId(respond) => {
+                self.coordinators.producer_ids.serve(cx, (to, respond))
+            }
+        }
+    }
+
+    /// Runs one piece of a long request.
+    pub fn continue_long_request(&mut self, cx: &mut Context<'_>) {
+        let Some(piece) = self.long_requests.step(cx) else { return };
+        let request = piece.request();
+        let row = table::find(ListenerKind::Broker, request.api.key).expect("it was found before");
+        match row.limit.check(&request) {
+            Ok(_) => _ = self.request(cx, row, &request, None, Grant::ALL),
+            Err(why) => cx.close(request.conn, why),
+        }
+    }
+
+    /// Forwards the request of the coordinator in `slot` for a streams group's internal topics.
+    fn create_topics(&mut self, cx: &mut Context<'_>, slot: Key, creation: TopicCreation) {
+        let asker = Forwarder::Group(AskedTopics::new(slot, &creation));
+        self.forward(cx, asker, api::forward::for_streams_group(creation));
+    }
+
+    fn forward(&mut self, cx: &mut Context<'_>, asker: Forwarder, wrapped: Wrapped) {
+        let shard = cx.world.shard;
+        let key = self.forwarded.insert(asker);
+        cx.shared.cluster.post(MembershipMessage::Forward(Forward { shard, key, wrapped }));
+    }
+
+    /// Group commit, at the end of a turn. Every log that was touched acknowledges its newly
+    /// durable records and submits its new writes. This also delivers the shard's messages to
+    /// itself.
+    pub fn commit(&mut self, cx: &mut Context<'_>) {
+        self.disk.journals.begin_commit(cx);
+        loop {
+            self.deliver_events(cx);
+            self.publisher.report(cx, &self.lifecycle, &self.checkpoints);
+            if let Some(message) = cx.outbox.local.pop_front() {
+                self.message(cx, cx.world.shard, message);
+            } else if let Some(slot) = cx.logs.next_dirty() {
+                self.commit_log(cx, slot);
+            } else if self.disk.journals.write(cx) {
+                continue;
+            } else if self.replication.pushing.has_work() {
+                self.replication.pushing.push(cx);
+            } else if self.fetches.has_woken() {
+                // Run fetches after all logs, so that one pass covers all partitions that have
+                // changed.
+                self.fetches.run_woken(cx);
+            } else if let Some((dir, next)) = cx.disk.pop_queued(cx.core.now()) {
+                self.start_queued(cx, dir, next);
+            } else {
+                break;
+            }
+        }
+    }
+
+    /// When [`Parts::commit`] has a delayed write or read to start.
+    pub fn commit_deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        let deadlines = [cx.disk.deadline(cx.core.now()), self.disk.journals.deadline(cx)];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Starts what the scheduler of a log directory has chosen.
+    fn start_queued(&mut self, cx: &mut Context<'_>, dir: usize, request: Queued) {
+        match request {
+            Queued::Commit(slot, class) => self.disk.writer.start_commit(cx, slot, class),
+            Queued::Read(read) if self.is_wanted(&read.purpose) => {
+                self.disk.reader.resume(cx, read)
+            }
+            Queued::Read(_) => {}
+            Queued::Background(bytes, job) => {
+                let ticket = cx.disk.dirs[dir].scheduler.begin(cx.core.now(), Class::Background, 1);
+                cx.spawn(dir, Queue::Background, move || Completion::Background {
+                    ticket,
+                    bytes,
+                    result: Box::new(job()),
+                });
+            }
+        }
+    }
+
+    fn commit_log(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let mut advanced = std::mem::take(&mut self.advanced);
+        hosted.partition.advance(&mut advanced);
+        self.replication.pushing.partition_changed(hosted.of);
+        if let Some(leader) = hosted.partition.followed() {
+            self.peers.log_changed(hosted.of, leader);
+        }
+        self.notify(cx, slot, &mut advanced);
+        self.advanced = advanced;
+        upkeep::propose_isr(cx, slot);
+        self.partition_calls.check_deletions(cx, slot);
+        self.coordinators.progress(cx, slot);
+        self.disk.journals.offer(cx, slot);
+        self.disk.writer.commit(cx, slot);
+        self.flushes.after_commit(cx, slot);
+        RetentionChecks::after_commit(cx, slot);
+        self.producers.count_producers(cx, slot);
+        self.producers.note_encoding(cx, slot);
+        self.lifecycle.after_commit(cx, slot);
+    }
+
+    /// Notifies the fetches, produce requests and markers that wait for the partition in `slot`.
+    fn notify(&mut self, cx: &mut Context<'_>, slot: Key, advanced: &mut Advanced) {
+        // Wake consumers first, so that an acknowledged record can be read on any connection.
+        self.fetches.notify(cx, advanced);
+        self.shares.partitions.log_changed(cx, slot);
+        for (waiter, error) in advanced.acknowledged.drain(..) {
+            match waiter.what {
+                WaitsFor::Produce => self.produces.acknowledged(cx, slot, waiter, error),
+                WaitsFor::Marker => {
+                    let result = if error.is_none() { Ok(Answer::Written) } else { Err(error) };
+                    let answer = Answered { entry: waiter.entry, result };
+                    self.partition_calls.answered(
+                        cx,
+                        &mut self.coordinators,
+                        waiter.request,
+                        [answer],
+                    );
+                }
+            }
+        }
+    }
+
+    /// A message from shard `from`, which may be this shard.
+    pub fn message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
+        let Parts { produces, fetches, offsets, partition_calls, coordinators, .. } = self;
+        match message {
+            Message::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
+            Message::Produced(results) => {
+                results.into_iter().for_each(|(key, result)| produces.produced(cx, key, result))
+            }
+            Message::UnackedFailed { conn, error } => fail_unacked(cx, conn, error),
+            Message::Fetch(part) => fetches.serve_shard(cx, from, part),
+            Message::Fetched { request, pass, results } => {
+                fetches.fetched(cx, request, pass, results);
+            }
+            Message::Wake { request } => fetches.wake_fetch(cx, request),
+            Message::Moved(places) => {
+                places.into_iter().for_each(|(key, place)| fetches.session_moved(cx, key, place))
+            }
+            Message::Handover(message) => fetches.hand_over(cx, from, *message),
+            Message::Share(message) => self.shares.message(cx, fetches, from, *message),
+            Message::Link(link, LinkMessage::Report(report, _)) => {
+                self.replication.pushing.report(cx, link, report)
+            }
+            Message::Link(link, LinkMessage::Pushes(pushes)) => {
+                self.replication.links.pushed(cx, link, pushes)
+            }
+            Message::Link(link, LinkMessage::Closed) => self.replication.pushing.link_closed(link),
+            Message::Offsets { request, lookups, wanted } => {
+                offsets.serve_shard(cx, from, (request, wanted), lookups);
+            }
+            Message::OffsetsFound { request, results } => {
+                offsets.offsets_found(cx, request, results);
+            }
+            Message::EndsFound { request, ends } => {
+                self.coordinator_calls.share_offsets.ends_found(cx, request, ends);
+            }
+            Message::Subrequests { request, entries } => {
+                partition_calls.serve_shard(cx, coordinators, from, request, &entries);
+            }
+            Message::Answers { request, answers } => {
+                partition_calls.answered(cx, coordinators, request, answers);
+            }
+            Message::Coordinate { caller, of, subrequest } => {
+                coordinators.asked(cx, from, caller, of, subrequest);
+            }
+            Message::Coordinated { caller, answer } => match caller {
+                CoordinatorCaller::Client(key, entry) => {
+                    self.coordinator_calls.answered(cx, key, entry, answer);
+                }
+                CoordinatorCaller::Produce(key) => produces.transaction_verified(cx, key, answer),
+                CoordinatorCaller::OffsetCommit(key) => {
+                    coordinators.offsets_verified(cx, key, answer);
+                }
+                CoordinatorCaller::Inquiry(round) => {
+                    partition_calls.settlements.answered(cx, coordinators, round, answer);
+                }
+                CoordinatorCaller::ShareState(key) => {
+                    let result = ringlog_coordinators::Answer::state_result(answer);
+                    self.coordinator_calls.share_state.answered(cx, key, result);
+                }
+                CoordinatorCaller::ShareOffsets(key, at) => {
+                    self.coordinator_calls.share_offsets.listed(cx, (key, at), answer);
+                }
+            },
+            Message::CheckpointsSaved(dir, of, is_saved) => {
+                self.lifecycle.checkpoints_saved(cx, dir, of, is_saved)
+            }
+            Message::MovePrepared(slot, is_saved) => {
+                self.lifecycle.move_prepared(cx, slot, is_saved)
+            }
+            Message::LogStartsSaved(starts) => self.peers.log_starts_saved(cx, starts),
+            Message::RecoveryPoints(ends) => self.checkpoints.reported(cx, ends),
+            Message::SaveCheckpoints(dir, of) => self.checkpoints.save(cx, from, dir, of),
+        }
+    }
+
+    /// The controller has answered the request that was forwarded under `key`, or will not answer.
+    pub fn forwarding_ended(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        envelope: &EnvelopeRequest,
+        result: Result<Vec<u8>, Failure>,
+    ) {
+        if key == CREATION {
+            return self.coordinator_calls.share_state.creation_ended(cx, result);
+        }
+        match self.forwarded.remove(key) {
+            Some(Forwarder::Client { to, after, .. }) => {
+                if result == Err(Failure::Backlog) {
+                    let whom = format_args!("a client's {} request", to.api.name);
+                    cx.refused(Lack::ControllerQueue, Fault::Client, &whom);
+                }
+                self.carry_out(cx, to, after(cx.world, envelope, result));
+            }
+            Some(Forwarder::Group(asked)) => self.coordinators.topics_created(cx, asked, result),
+            Some(Forwarder::DeadLetters(topic)) => self.shares.post.created(topic, result),
+            None => {}
+        }
+    }
+
+    /// Applies a change of the cluster's metadata.
+    pub fn apply_delta(&mut self, cx: &mut Context<'_>, delta: &Delta) {
+        self.publisher.apply(
+            cx,
+            delta,
+            &mut self.lifecycle,
+            &mut self.checkpoints,
+            &mut self.coordinators,
+        );
+        self.peers.brokers_changed(cx);
+        self.tier.upkeep.follow(cx, delta);
+        self.shares.metadata_changed();
+        if cx.world.config.authorizer.is_some() && !Arc::ptr_eq(&delta.old.acls, &delta.new.acls) {
+            self.fetches.rights_changed(cx);
+            self.shares.requests.end_fetches(cx);
+            self.replication.links.rights_changed(cx);
+        }
+        if delta.begins_leadership_of(cx.shared.config.node_id) {
+            self.fetches.expect_new_partitions(cx);
+        }
+    }
+
+    /// A job on a helper thread has ended.
+    pub fn completed(&mut self, cx: &mut Context<'_>, completion: Completion) {
+        match completion {
+            Completion::LogOp { dir, token, job, result } => {
+                self.disk.writer.blocking_done(cx, (dir, token), job, result);
+            }
+            Completion::Checked(key, wrapped, Ok(())) => {
+                let shard = cx.world.shard;
+                cx.shared.cluster.post(MembershipMessage::Forward(Forward { shard, key, wrapped }));
+            }
+            Completion::Checked(key, wrapped, Err(why)) => {
+                self.forwarding_ended(cx, key, &wrapped.envelope, Err(Failure::Invalid(why)));
+            }
+            Completion::HeapTrimmed => {}
+            Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
+            Completion::DeadLetters(key, batch, offsets) => {
+                self.shares.post.built(cx, key, batch, offsets)
+            }
+            Completion::Rescued(slot, result) => self.lifecycle.rescued(cx, slot, result.ok()),
+            Completion::Background { ticket, bytes, result } => {
+                cx.end_ticket(ticket, bytes);
+                self.completed(cx, *result);
+            }
+            Completion::Read(read, result) => {
+                self.disk.reader.blocking_read_done(cx, read, result);
+                while let Some(read) = self.disk.reader.next_search() {
+                    self.search(cx, read);
+                }
+            }
+            Completion::AbortedIndex { entry_ref, slot, step, bytes } => {
+                self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
+            }
+            Completion::Bucket(job) => self.tier.upkeep.job_done(cx, job),
+            Completion::Backup(job) => self.tier.backups.job_done(cx, &self.coordinators, job),
+            Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
+            Completion::Tier(slot, job) => self.tier.replicas.job_done(cx, slot, job),
+            Completion::Download(download, result) => downloads::answered(cx, download, result),
+            Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
+            Completion::LogOpened(dir, of, it) => self.lifecycle.log_opened(cx, dir, of, *it),
+            Completion::FilesRemoved(dir, paths, it) => self.retention.removed(cx, dir, paths, it),
+            Completion::LogRemoved(dir) => self.lifecycle.log_removed(dir),
+            Completion::Move(job) => self.lifecycle.move_job_done(cx, *job),
+            Completion::LogClosed(dir, of, it) => self.lifecycle.log_closed(dir, of, it.is_ok()),
+            Completion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
+            Completion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),
+        }
+    }
+
+    /// An operation on the ring has ended.
+    pub fn disk_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: u64,
+        result: io::Result<u32>,
+        buffer: Option<ReadBuf>,
+    ) {
+        match cx.disk.in_flight.remove(Key::from_u64(token)) {
+            Some(DiskWork::Log(op)) => self.disk.writer.ring_done(cx, op, result),
+            Some(DiskWork::Journal(kind, begun, ticket)) => {
+                note_end(cx, begun, Some(ticket), &result);
+                self.disk.journals.disk_done(cx, (ticket.dir, kind), begun.kind, result.map(drop));
+            }
+            Some(DiskWork::Read { by, ticket, begun }) => {
+                note_end(cx, begun, Some(ticket), &result);
+                let buffer = result.map(|_| buffer.expect("a read on the ring has a buffer"));
+                self.disk.reader.read_done(cx, by, buffer);
+            }
+            None => tracing::error!(token, "internal error: an unknown disk operation completed"),
+        }
+    }
+
+    /// Delivers the parts' events to each other until none is left.
+    pub fn deliver_events(&mut self, cx: &mut Context<'_>) {
+        while let Some(event) = cx.outbox.events.pop_front() {
+            match event {
+                Event::Advanced(slot, mut advanced) => {
+                    self.notify(cx, slot, &mut advanced);
+                    self.offsets.resume_searches(cx, slot);
+                }
+                Event::PieceAnswered(conn, reply) => self.long_requests.answered(cx, conn, *reply),
+                Event::Elected(slot) => {
+                    self.coordinators.schedule_load(slot);
+                    self.partition_calls.settlements.elected(cx, slot);
+                }
+                Event::Resigned(slot) => {
+                    self.coordinators.unload(cx, slot);
+                    self.shares.partitions.resigned(cx, slot);
+                }
+                Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
+                Event::TierRole(slot) => self.tier.replicas.role_applied(cx, slot),
+                Event::Reconciled(of) => self.lifecycle.apply_role(cx, of),
+                Event::NoSpaceToFollow(of) => {
+                    let why = "there is no disk space to replicate the leader's records";
+                    self.lifecycle.outages.went_offline(cx, of, Cause::DiskFull, &why);
+                }
+                Event::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
+                Event::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
+                Event::SendInquiry(inquiry) => self.peers.inquire(cx, inquiry),
+                Event::DescribeListed(listed) => self.peers.describe_listed(cx, listed),
+                Event::Superseded { slot, producer_id, epoch } => {
+                    self.partition_calls.settlements.superseded(cx, slot, producer_id, epoch)
+                }
+                Event::AskShareState(caller, key, request) => {
+                    self.coordinator_calls.share_state.ask(cx, caller, key, request)
+                }
+                Event::ShareStateAnswered(to, result) => self.share_state_answered(cx, to, result),
+                Event::SendShareState(broker, call) => self.peers.ask_share_state(cx, broker, call),
+                Event::FindEnds(leader, lookup) if leader == cx.world.config.node_id => {
+                    self.offsets.find_ends(cx, lookup)
+                }
+                Event::FindEnds(leader, lookup) => self.peers.find_ends(cx, leader, lookup),
+                Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
+                Event::Read(read) => self.disk.reader.start_read(cx, read),
+                Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
+                Event::Share(event) => self.share_event(cx, event),
+                Event::Damaged(slot, offset, purpose) => {
+                    let waits = self.replication.repairs.found(cx, slot, offset);
+                    let slices =
+                        if waits { Ok(Vec::new()) } else { Err(ErrorCode::CorruptMessage) };
+                    self.read_done(cx, purpose, slices);
+                }
+                Event::Gap(read, end) => self.gap_found(cx, read, end),
+                Event::Verify(slot) => self.replication.repairs.verify(cx, slot),
+                Event::Repaired(slot) => self.cleaner.repaired(slot),
+                Event::Search(read) => self.search(cx, read),
+                Event::SearchDone { request, at, found } => {
+                    self.offsets.offset_search_done(cx, request, at, Ok(found));
+                }
+                Event::CreateTopics(slot, creation) => self.create_topics(cx, slot, *creation),
+                Event::WriteMarkers(coordinator, markers) => {
+                    self.partition_calls.write_markers(
+                        cx,
+                        &mut self.coordinators,
+                        coordinator,
+                        markers,
+                    );
+                }
+            }
+        }
+    }
+
+    /// The events of share partitions.
+    fn share_event(&mut self, cx: &mut Context<'_>, event: ShareEvent) {
+        let Shares { partitions, post, .. } = &mut self.shares;
+        match event {
+            ShareEvent::Read(key, from, read) => partitions.read_done(cx, key, from, read),
+            ShareEvent::StartFound(key, found) => partitions.start_found(cx, key, found),
+            ShareEvent::DeadLettersDue => post.begin(cx, partitions, &mut self.fetches),
+            ShareEvent::WriteDeadLetters(letters) => match cx.world.remote_leader(letters.to) {
+                Some(leader) => self.peers.send_letters(cx, leader, letters),
+                None => self.produces.write_letters(cx, letters),
+            },
+            ShareEvent::DeadLettersWritten(key, error) => post.written(cx, partitions, key, error),
+            ShareEvent::CreateDeadLetterTopic(topic) => {
+                let asker = Forwarder::DeadLetters(topic.name.clone());
+                self.forward(cx, asker, api::forward::for_broker(topic));
+            }
+        }
+    }
+
+    /// Lets a read wait for the records before `end`, or skip them. Another broker's repair always
+    /// skips, or two replicas with the same gap would wait for each other.
+    fn gap_found(&mut self, cx: &mut Context<'_>, read: ColdRead, end: i64) {
+        match read.purpose.range().filter(|_| !self.fetches.is_for_repair(read.purpose)) {
+            Some((from, ..)) if gaps::must_fill(cx, read.slot, from..end) => {
+                cx.emit(Event::Damaged(read.slot, end - 1, read.purpose))
+            }
+            _ => self.disk.reader.skip_to(cx, read, end),
+        }
+    }
+
+    fn share_state_answered(&mut self, cx: &mut Context<'_>, to: StateCaller, result: StateResult) {
+        match to {
+            StateCaller::Metrics(call) => self.coordinators.progress_answered(call, result),
+            StateCaller::Partition(key) => {
+                self.shares.partitions.state_answered(cx, &mut self.offsets, key, result)
+            }
+            StateCaller::Group(call, of) => {
+                self.coordinators.state_answered(cx, (call, of), result)
+            }
+            StateCaller::Offsets(call, at, entry) => {
+                self.coordinator_calls.share_offsets.state_read(cx, (call, at, entry), result)
+            }
+        }
+    }
+
+    fn read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        purpose: ReadFor,
+        slices: Result<Vec<Slice>, ErrorCode>,
+    ) {
+        match purpose {
+            ReadFor::Fetch { request, pass, at, .. } => {
+                self.fetches.fetch_read_done(cx, (request, pass, at), slices);
+            }
+            ReadFor::Push { link, stream, slot, .. } => {
+                self.replication.pushing.read_done(cx, (link, stream, slot), slices);
+            }
+            ReadFor::Load { slot, incarnation, from, .. } => {
+                self.coordinators.load_read_done(cx, (slot, incarnation), from, slices);
+            }
+            ReadFor::Offsets { request, at, .. } => {
+                // A timestamp search returns no slices, so success here means that memory ran out.
+                // Clients of every version retry on this error code.
+                let found = slices.and(Err(ErrorCode::LeaderNotAvailable));
+                self.offsets.offset_search_done(cx, request, at, found);
+            }
+        }
+    }
+
+    fn search(&mut self, cx: &mut Context<'_>, read: ColdRead) {
+        match read.purpose {
+            ReadFor::Offsets { request, .. } if self.offsets.is_wanted(request) => {
+                self.offsets.search(cx, &mut self.disk.reader, read);
+            }
+            purpose => self.read_done(cx, purpose, Err(ErrorCode::NetworkException)),
+        }
+    }
+
+    fn is_wanted(&self, purpose: &ReadFor) -> bool {
+        match *purpose {
+            ReadFor::Fetch { request, .. } => self.fetches.contains(request),
+            ReadFor::Push { .. } => true,
+            ReadFor::Offsets { request, .. } => self.offsets.contains(request),
+            ReadFor::Load { slot, incarnation, .. } => {
+                self.coordinators.incarnation_of(slot) == Some(incarnation)
+            }
+        }
+    }
+}

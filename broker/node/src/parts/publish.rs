@@ -1,0 +1,204 @@
+//! Applies the metadata that the controller publishes to one shard: logs are opened, reconfigured
+//! and removed, and coordinators are told.
+//!
+//! Invariant: a delta counts as applied when every log that it adds is open (or known to be
+//! unusable) and the name of every log that it drops is free. A log directory that is down is not
+//! waited for. It then gets no new log until it has caught up.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ringlog_cluster::membership::handle::MembershipMessage;
+use ringlog_metadata::cluster::holds::Holds;
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::{Delta, TopicImage, TopicPartition, no_effect};
+use ringlog_metrics::change_log::{ChangeLog, record_elections};
+use ringlog_partition::replica::TopicName;
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_wire::Uuid;
+
+use crate::context::Context;
+use crate::coordinators::Coordinators;
+use crate::logs::checkpoints::Checkpoints;
+use crate::logs::lifecycle::Lifecycle;
+use crate::requests::saturation::is_saturated;
+
+/// The shard's progress in applying the latest metadata delta.
+#[derive(Default)]
+pub struct Publisher {
+    /// Whether a delta has arrived that is not yet reported as applied.
+    is_applying: bool,
+    /// The log directories that were not waited for, and have not caught up.
+    lagging: BTreeSet<usize>,
+    /// Logs partition changes. Only shard 0 uses it.
+    pub change_log: ChangeLog,
+}
+
+impl Publisher {
+    /// At startup, records which shard owns each partition of every topic.
+    pub fn start(cx: &mut Context<'_>) {
+        for topic in Arc::clone(&cx.world.image).topics.values() {
+            add_topic(cx, topic, &BTreeSet::new());
+        }
+    }
+
+    /// Applies the next delta. It arrives only after every shard has applied the previous one.
+    pub fn apply(
+        &mut self,
+        cx: &mut Context<'_>,
+        delta: &Delta,
+        lifecycle: &mut Lifecycle,
+        checkpoints: &mut Checkpoints,
+        coordinators: &mut Coordinators,
+    ) {
+        assert!(!self.is_applying, "one delta is in flight at a time");
+        assert!(Arc::ptr_eq(&cx.world.image, &delta.old), "deltas arrive in order");
+        let problems = problems_to_log(cx);
+        cx.world.image = Arc::clone(&delta.new);
+        log_new_problems(cx, &problems);
+        let gone: Vec<_> = delta.deleted_topics().map(|topic| topic.id).collect();
+        let named = |id: &Uuid| cx.world.topics.with_id(*id).map(|topic| Arc::clone(&topic.name));
+        let names: Vec<_> = gone.iter().filter_map(named).collect();
+        for id in gone {
+            lifecycle.drop_topic(cx, id);
+            cx.shared.cluster.placement.forget(id);
+        }
+        coordinators.note_topics_version(delta);
+        if !names.is_empty() {
+            coordinators.topics_deleted(cx, &names);
+        }
+        // Update settings first, or a smaller ISR would acknowledge writes by the old
+        // `min.insync.replicas`.
+        refresh_partitions(cx, delta);
+        for (topic, indexes) in delta.changed_topics() {
+            add_topic(cx, topic, indexes);
+            for &index in indexes {
+                lifecycle.apply_role(cx, TopicPartition { topic: topic.id, index });
+            }
+        }
+        lifecycle.apply_tiering(cx, delta);
+        // These concern the whole process, so one shard does them.
+        if cx.world.shard == 0 {
+            if !names.is_empty() || delta.removes_replica_from(cx.shared.config.node_id) {
+                checkpoints.forget_deleted(cx);
+            }
+            cx.shared.connections.reconfigure(cx.world.config_sources());
+            cx.shared.config.tls.reconfigure(&delta.new, cx.shared.config.node_id);
+            for line in &no_effect::warnings(delta) {
+                tracing::warn!("{line}");
+            }
+            self.change_log.write(delta, cx.world.config_sources());
+            record_elections(delta, cx.core.wall_ms(), &cx.shared.status);
+            cx.shared.status.lock().has_acls_with_hosts =
+                cx.shared.config.authorizer.is_some() && delta.new.acls.has_hosts();
+        }
+        self.is_applying = true;
+    }
+
+    /// Reconfigures all logs for new holds.
+    pub fn apply_holds(cx: &mut Context<'_>, holds: Arc<Holds>) {
+        let problems = problems_to_log(cx);
+        cx.world.holds = holds;
+        log_new_problems(cx, &problems);
+        for id in Arc::clone(&cx.world.image).topics.keys() {
+            refresh_topic(cx, *id);
+        }
+    }
+
+    /// Tells the membership thread once the latest delta is applied.
+    pub fn report(
+        &mut self,
+        cx: &mut Context<'_>,
+        lifecycle: &Lifecycle,
+        checkpoints: &Checkpoints,
+    ) {
+        if !self.is_applying && self.lagging.is_empty() {
+            return;
+        }
+        let dirs = &cx.shared.dirs.open;
+        let is_settled =
+            |dir: &usize| lifecycle.is_settled(*dir) && !checkpoints.names_deleted(*dir);
+        for dir in self.lagging.extract_if(.., is_settled) {
+            dirs[dir].set_lagging(false);
+        }
+        let unsettled = (0..dirs.len()).filter(|dir| !is_settled(dir));
+        if self.is_applying && unsettled.clone().all(|dir| dirs[dir].is_down()) {
+            let new = unsettled.filter(|dir| self.lagging.insert(*dir));
+            for dir in new {
+                dirs[dir].set_lagging(true);
+            }
+            self.is_applying = false;
+            cx.shared.cluster.post(MembershipMessage::DeltaApplied);
+        }
+    }
+
+    /// Whether the latest delta is not applied yet.
+    pub fn is_applying(&self) -> bool {
+        self.is_applying
+    }
+}
+
+/// The problems concern the whole process, so only shard 0 logs them.
+fn problems_to_log(cx: &Context<'_>) -> Vec<String> {
+    if cx.world.shard == 0 { cx.world.configuration_problems() } else { Vec::new() }
+}
+
+fn log_new_problems(cx: &Context<'_>, before: &[String]) {
+    for problem in problems_to_log(cx).iter().filter(|it| !before.contains(it)) {
+        tracing::error!("{problem}");
+    }
+}
+
+/// Adds a topic or its new partitions, without logs so far. Of the `changed` partitions, those that
+/// get their first replica here may get another shard.
+fn add_topic(cx: &mut Context<'_>, topic: &TopicImage, changed: &BTreeSet<i32>) {
+    let owners = cx.shared.cluster.placement.place(topic, changed, |it| is_saturated(cx, it));
+    let name = TopicName { name: (&*topic.name).into(), id: topic.id };
+    let shard = cx.world.shard;
+    let places = &mut cx.world.topics.add(Arc::new(name)).places;
+    let place = |index: usize| match owners[index] {
+        owner if owner == shard => Place::NoReplica,
+        owner => Place::OtherShard(owner),
+    };
+    places.extend((places.len()..topic.partitions.len()).map(place));
+    for index in changed.iter().map(|index| *index as usize) {
+        if matches!(places.get(index), Some(Place::NoReplica | Place::OtherShard(_))) {
+            places[index] = place(index);
+        }
+    }
+}
+
+/// Updates the open partitions whose configs the delta changes.
+fn refresh_partitions(cx: &mut Context<'_>, delta: &Delta) {
+    let mut reconfigured = delta.reconfigured_topics(cx.shared.config.node_id);
+    if !delta.changed_configs().is_empty() {
+        // The coordinators' logs are as durable as the most durable topic.
+        let coordinators = Kind::ALL.map(Kind::topic);
+        reconfigured.extend(coordinators.iter().filter_map(|name| delta.new.topic_ids.get(*name)));
+    }
+    for topic in reconfigured.iter().filter_map(|id| delta.new.topic(*id)) {
+        refresh_topic(cx, topic.id);
+    }
+}
+
+fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
+    let Some(topic) = cx.world.topics.with_id(id).map(Arc::clone) else { return };
+    let slots = topic.places.iter().filter_map(|place| match *place {
+        Place::Leader(slot) | Place::Follower(slot) => Some(slot),
+        _ => None,
+    });
+    let slots: Vec<Key> = slots.collect();
+    if slots.is_empty() {
+        return;
+    }
+    let (rules, config) = cx.world.settings_of(&topic.name.name);
+    for slot in slots {
+        if let Some(hosted) = cx.logs.get_mut(slot) {
+            hosted.partition.reconfigure(rules, config.clone());
+        }
+        // A weaker durability may release waiting acknowledgements, and a stronger one needs a
+        // flush.
+        cx.logs.touch(slot);
+    }
+}

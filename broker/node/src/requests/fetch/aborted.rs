@@ -1,0 +1,163 @@
+//! Finds the aborted transactions that overlap the records of a read_committed fetch (rule 39 of
+//! `wire/PROTOCOL.md`). They come from memory, or from the transaction index of the segment that
+//! holds their markers, which the helper thread reads.
+//!
+//! Invariant: records are returned only with the complete list of their aborted transactions.
+
+use std::io;
+
+use ringlog_api::fetch::{Fetched, PartitionFetch, Tiered};
+use ringlog_metadata::Isolation;
+use ringlog_partition::replica::read_error;
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_shard::Queue;
+use ringlog_storage::{AbortedPlan, AbortedSearch};
+use ringlog_wire::error::ErrorCode;
+
+use super::Fetches;
+use super::enough::end_of;
+use crate::context::Context;
+use crate::message::Completion;
+
+/// The next step of a search.
+pub type Next = (AbortedSearch, AbortedPlan);
+/// The entry that a search belongs to: (fetch, pass, entry).
+type EntryRef = (Key, u32, usize);
+
+impl Fetches {
+    /// Adds the aborted transactions that overlap the records just read. Returns the next step of
+    /// the search if an index must be read from the disk.
+    pub fn add_aborted(
+        &self,
+        cx: &Context<'_>,
+        fetch: &PartitionFetch,
+        place: Result<Place, ErrorCode>,
+        isolation: Isolation,
+        fetched: &mut Fetched,
+    ) -> Option<Next> {
+        let Tiered::Local(from) = fetched.tiered else { return None };
+        if isolation != Isolation::Committed || fetched.bytes() == 0 {
+            return None;
+        }
+        let upto = end_of(fetched).expect("records have an end");
+        let mut search = AbortedSearch::new(from, upto);
+        let found = match place {
+            Ok(Place::Leader(slot) | Place::Follower(slot)) => {
+                if cx.logs.get(slot).is_some_and(|it| it.partition.log.is_outdated(&search)) {
+                    // The records were left to the bucket during the read. The next fetch gets them
+                    // from there, with their aborted transactions.
+                    fetched.clear();
+                    return None;
+                }
+                self.find_aborted(cx, slot, &mut search)
+            }
+            _ => Err(ErrorCode::NotLeaderOrFollower),
+        };
+        match found {
+            Ok(Some(plan)) => return Some((search, plan)),
+            Ok(None) => fetched.aborted = search.found(),
+            Err(code) => *fetched = Fetched::error(fetch, code),
+        }
+        None
+    }
+
+    fn find_aborted(
+        &self,
+        cx: &Context<'_>,
+        slot: Key,
+        search: &mut AbortedSearch,
+    ) -> Result<Option<AbortedPlan>, ErrorCode> {
+        let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        hosted.partition.log.find_aborted(search).map_err(read_error)
+    }
+
+    /// Finds the aborted transactions for records that were read from files.
+    pub fn search_aborted(&mut self, cx: &mut Context<'_>, (request, pass, at): EntryRef) {
+        let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
+            return;
+        };
+        let (fetch, place) = pending.fetches[at];
+        let isolation = pending.isolation;
+        let mut fetched = pending.results[at].clone();
+        let next = self.add_aborted(cx, &fetch, place, isolation, &mut fetched);
+        if let Some(pending) = self.pending.get_mut(request) {
+            pending.results[at] = fetched;
+        }
+        match (next, place) {
+            (Some(next), Ok(Place::Leader(slot) | Place::Follower(slot))) => {
+                read_index(cx, (request, pass, at), slot, next);
+            }
+            _ => self.entry_read(cx, request, at),
+        }
+    }
+
+    /// An index that a search wants has been read.
+    pub fn on_index_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        (request, pass, at): EntryRef,
+        slot: Key,
+        (mut search, plan): (AbortedSearch, AbortedPlan),
+        bytes: io::Result<Vec<u8>>,
+    ) {
+        if cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_outdated(&search)) {
+            // The search is outdated, so drop the records and let the fetch read them again.
+            return self.fetch_read_done(cx, (request, pass, at), Ok(Vec::new()));
+        }
+        let taken = match (cx.logs.get_mut(slot), bytes) {
+            (None, _) => Err(ErrorCode::NotLeaderOrFollower),
+            (Some(hosted), _) if hosted.partition.log.is_failed() => {
+                Err(ErrorCode::KafkaStorageError)
+            }
+            // The segment was deleted after the search was planned, and so were the records.
+            (Some(hosted), _) if hosted.partition.log.is_retired(plan.file) => {
+                Err(ErrorCode::OffsetOutOfRange)
+            }
+            (Some(hosted), Ok(bytes)) => {
+                let log = &mut hosted.partition.log;
+                log.load_aborted(&mut search, &plan, &bytes).map_err(read_error)
+            }
+            (Some(_), Err(_)) => Err(ErrorCode::KafkaStorageError),
+        };
+        let found = match taken {
+            Ok(false) => match self.find_aborted(cx, slot, &mut search) {
+                Ok(Some(plan)) => {
+                    let next = (search, plan);
+                    return read_index(cx, (request, pass, at), slot, next);
+                }
+                ended => ended.map(|_| search.found()),
+            },
+            Ok(true) => Ok(search.found()),
+            Err(code) => {
+                if code == ErrorCode::KafkaStorageError && cx.lines.allow() {
+                    let path = plan.path.display();
+                    tracing::error!(
+                        index = %path,
+                        %code,
+                        "the index of aborted transactions cannot be read"
+                    );
+                }
+                Err(code)
+            }
+        };
+        let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
+            return;
+        };
+        match found {
+            Ok(aborted) => pending.results[at].aborted = aborted,
+            Err(code) => pending.results[at] = Fetched::error(&pending.fetches[at].0, code),
+        }
+        self.entry_read(cx, request, at);
+    }
+}
+
+/// Reads the index that a search wants next, on the helper thread.
+pub(super) fn read_index(cx: &mut Context<'_>, entry_ref: EntryRef, slot: Key, step: Next) {
+    let path = cx.logs.get(slot).map(|it| it.partition.log.dir().join(&step.1.path));
+    let data = cx.log_dir(slot).data.clone();
+    cx.spawn(cx.logs.dir_of(slot), Queue::Ordered, move || {
+        let bytes = path.map_or(Err(io::ErrorKind::NotFound.into()), |path| data.read_file(path));
+        Completion::AbortedIndex { entry_ref, slot, step, bytes }
+    });
+}

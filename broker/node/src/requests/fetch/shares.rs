@@ -1,0 +1,57 @@
+//! Reads for share partitions. They take the same path as a fetch, from memory, the disk or the
+//! bucket.
+
+use ringlog_api::fetch::{Fetched, PartitionFetch, Requester};
+use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+
+use super::{Fetches, Origin, PendingFetch};
+use crate::context::Context;
+use crate::message::event::ShareEvent;
+
+/// The least that a read from the disk asks for. What one fetch leaves over serves the next ones.
+const DISK_BYTES_MIN: usize = 256 << 10;
+
+impl Fetches {
+    /// Reads at least one batch and about `bytes_max` from `offset` on, from the leader's log in
+    /// `slot`. If that needs the disk, it returns `None`. If `waiter` names a share partition, the
+    /// read begins, and that share partition gets [`DISK_BYTES_MIN`] or more by an event.
+    pub fn read_for_share(
+        &mut self,
+        cx: &mut Context<'_>,
+        waiter: Option<Key>,
+        (from, slot): (TopicPartition, Key),
+        (offset, bytes_max): (i64, usize),
+        isolation: Isolation,
+    ) -> Option<Fetched> {
+        let fetch = PartitionFetch {
+            entry: 0,
+            from,
+            leader_epoch: -1,
+            offset,
+            last_fetched_epoch: -1,
+            log_start: -1,
+            bytes_max: bytes_max.max(DISK_BYTES_MIN),
+            place: 0,
+        };
+        let place = Ok(Place::Leader(slot));
+        let reading = (Requester::OldConsumer, isolation);
+        if let (fetched, None) = self.fetch_partition(cx, &fetch, place, reading, bytes_max, true) {
+            return Some(fetched);
+        }
+        let origin = Origin::Share(waiter?);
+        let fetches = vec![(fetch, place)];
+        let key =
+            self.pending.insert(PendingFetch::part(cx, origin, reading, fetches, fetch.bytes_max));
+        self.fetch_pass(cx, key);
+        None
+    }
+
+    /// Hands the result of fetch `key` to its share partition.
+    pub(super) fn answer_share(&mut self, cx: &mut Context<'_>, key: Key, share: Key) {
+        if let Some(PendingFetch { fetches, mut results, .. }) = self.pending.remove(key) {
+            cx.emit(ShareEvent::Read(share, fetches[0].0.offset, Box::new(results.remove(0))));
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Runs the [long requests](ringlog_api::pieces) of a shard, one piece in each turn.
+//!
+//! The requests take turns while their responses are small and the account has room. Beyond that,
+//! only one of them goes on, and the others wait in the order of their arrival.
+//!
+//! Invariant: a connection has at most one long request, and that has at most one piece running.
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use ringlog_api::pieces::{Cutter, Joiner, List, PIECE};
+use ringlog_api::{Reply, ReplyTo, Request};
+use ringlog_metadata::access::Principal;
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+
+use crate::context::Context;
+use crate::memory::account::{Charge, Use};
+
+/// A response of up to this many bytes need not wait for those of other requests.
+const SMALL_BYTES_MAX: usize = 1 << 20;
+/// How long the next large response waits for memory while a client reads the previous one. The
+/// wait is limited, so that a client which reads nothing cannot stop the others.
+const READING_WAIT: Duration = Duration::from_secs(5);
+
+/// The size limit of a response in bytes. A small request can ask for a lot: the settings of one
+/// topic take 1.4 KB, and 4.8 KB with their synonyms and documentation.
+fn response_bytes_max(cx: &Context<'_>) -> usize {
+    (cx.account.total() / 2).clamp(64 << 20, 1 << 30)
+}
+
+/// Whether long requests may take more memory. They leave half to short ones, such as commits.
+pub fn has_room(cx: &Context<'_>) -> bool {
+    cx.account.used(Use::Calls) <= cx.account.limit(Use::Calls) / 2
+}
+
+/// Who has sent a long request.
+struct Sender {
+    to: ReplyTo,
+    principal: Principal,
+    peer: IpAddr,
+    client_id: Option<String>,
+}
+
+/// A piece that has to run now.
+pub struct Piece {
+    sender: Rc<Sender>,
+    body: Vec<u8>,
+}
+
+impl Piece {
+    /// The piece as a request. Its reply goes to [`LongRequests::answered`].
+    pub fn request(&self) -> Request<'_> {
+        let Sender { to, principal, peer, client_id } = &*self.sender;
+        Request {
+            conn: to.conn,
+            listener: to.listener,
+            sequence: PIECE,
+            api: to.api,
+            version: to.version,
+            correlation_id: to.correlation_id,
+            principal,
+            peer: *peer,
+            client_id: client_id.as_deref(),
+            body: &self.body,
+        }
+    }
+}
+
+struct Long {
+    sender: Rc<Sender>,
+    request: Cutter,
+    response: Joiner,
+    charge: Charge,
+    /// What the response has beyond [`SMALL_BYTES_MAX`]. As a call, it would make commits wait.
+    large_part: Charge,
+    has_piece_running: bool,
+    /// Whether this is the one request that goes on whatever memory it takes.
+    has_priority: bool,
+    /// The value of [`LongRequests::steps`] at its latest step.
+    last_step: u64,
+}
+
+impl Long {
+    fn weigh(&mut self) {
+        let small_part = self.response.bytes().min(SMALL_BYTES_MAX);
+        self.charge.set(self.request.bytes() + small_part);
+        self.large_part.set(self.response.bytes() - small_part);
+    }
+}
+
+/// The long requests of one shard.
+#[derive(Default)]
+pub struct LongRequests {
+    /// In the order of their arrival.
+    all: Vec<Long>,
+    steps: u64,
+    /// The end of the [`READING_WAIT`] for the latest large response.
+    reading_until: Option<Instant>,
+}
+
+impl LongRequests {
+    /// Takes a request for which [`List::is_long`] holds.
+    pub fn begin(&mut self, cx: &Context<'_>, list: &'static List, request: &Request<'_>) {
+        let cutter = Cutter::new(list, request);
+        self.all.push(Long {
+            sender: Rc::new(Sender {
+                to: request.reply_to(),
+                principal: request.principal.clone(),
+                peer: request.peer,
+                client_id: request.client_id.map(String::from),
+            }),
+            charge: cx.account.charge(Use::Calls, cutter.bytes()),
+            large_part: cx.account.charge(Use::Responses, 0),
+            request: cutter,
+            response: Joiner::default(),
+            has_piece_running: false,
+            has_priority: false,
+            last_step: self.steps,
+        });
+    }
+
+    /// Whether [`LongRequests::step`] has something to do.
+    pub fn has_work(&self, cx: &Context<'_>) -> bool {
+        self.next(cx).is_some()
+    }
+
+    /// The position of the request whose turn it is, and whether that request has the priority.
+    fn next(&self, cx: &Context<'_>) -> Option<(usize, bool)> {
+        self.all.first()?;
+        let has_room = has_room(cx);
+        let is_modest = |it: &Long| has_room && it.response.bytes() <= SMALL_BYTES_MAX;
+        let awaits_reader = self.reading_until.is_some_and(|until| cx.core.now() < until)
+            && !cx.account.has_room(Use::Responses, 0);
+        let oldest_waiting = || self.all.iter().position(|it| !awaits_reader && !is_modest(it));
+        let first = self.all.iter().position(|it| it.has_priority).or_else(oldest_waiting);
+        let idle = self.all.iter().enumerate().filter(|(_, it)| !it.has_piece_running);
+        let ready = idle.filter(|(at, it)| is_modest(it) || first == Some(*at));
+        ready.min_by_key(|(_, it)| it.last_step).map(|(at, _)| (at, first == Some(at)))
+    }
+
+    /// Advances one request. The caller runs the piece that this returns.
+    pub fn step(&mut self, cx: &mut Context<'_>) -> Option<Piece> {
+        let (at, has_priority) = self.next(cx)?;
+        let long = &mut self.all[at];
+        self.steps += 1;
+        long.last_step = self.steps;
+        long.has_priority = has_priority;
+        match long.request.step() {
+            Ok(body) => {
+                long.weigh();
+                long.has_piece_running = body.is_some();
+                body.map(|body| Piece { sender: Rc::clone(&long.sender), body })
+            }
+            Err(error) => {
+                let to = self.all.remove(at).sender.to;
+                cx.close(to.conn, format!("cannot read a long {} request: {error}", to.api.name));
+                None
+            }
+        }
+    }
+
+    /// Takes the reply to the running piece of `conn`.
+    pub fn answered(&mut self, cx: &mut Context<'_>, conn: ConnId, reply: Reply<Slice>) {
+        let Some(long) = self.all.iter_mut().find(|it| it.sender.to.conn == conn) else { return };
+        let Sender { to, principal, peer, .. } = &*long.sender;
+        if long.response.bytes() + reply.bytes.len() > response_bytes_max(cx) {
+            let why = format!(
+                "the {} response is larger than {} MiB. Ask for less at a time, or raise --memory",
+                to.api.name,
+                response_bytes_max(cx) >> 20
+            );
+            cx.refused(Lack::CallMemory, Fault::Client, &format_args!("{principal} at {peer}"));
+            cx.close(conn, why);
+        } else if let Some(whole) = long.response.add(*to, &long.request, reply) {
+            if whole.bytes.len() > SMALL_BYTES_MAX {
+                self.reading_until = Some(cx.core.now() + READING_WAIT);
+            }
+            cx.reply(*to, whole);
+        } else {
+            long.has_piece_running = false;
+            return long.weigh();
+        }
+        self.forget(conn);
+    }
+
+    /// Drops the long request of a connection, if it has one.
+    pub fn forget(&mut self, conn: ConnId) {
+        self.all.retain(|it| it.sender.to.conn != conn);
+    }
+}

@@ -1,0 +1,394 @@
+//! Runs ListOffsets requests. Searches by time go to the cache of the bucket and to the disk
+//! reader. They end early if their client's connection closes or their request times out.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use ringlog_api::ReplyTo;
+use ringlog_api::outcome::Respond;
+use ringlog_api::partitions::{Found, OffsetFound, OffsetLookup};
+use ringlog_metadata::Isolation;
+use ringlog_partition::gather::{ByShard, Gathers};
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_shard::ConnId;
+use ringlog_storage::ReadPlan;
+use ringlog_wire::api::list_offsets::{EARLIEST, EARLIEST_LOCAL, LATEST, MAX_TIMESTAMP};
+use ringlog_wire::error::ErrorCode;
+
+use crate::context::Context;
+use crate::disk::reader::DiskReader;
+use crate::files::read::{ColdRead, ReadFor};
+use crate::message::Message;
+use crate::message::event::{EndLookup, Event, ShareEvent};
+use crate::requests::{PARTS_WAIT_MAX, opening};
+use crate::tier::reads;
+use crate::tier::reads::{Blocked, Step};
+
+/// The requester of a lookup. The reference is alive for as long as the client is connected.
+enum Origin {
+    Client(ReplyTo, Respond<Vec<OffsetFound>>, Arc<()>),
+    Shard(usize, Key, Weak<()>),
+    /// The share partition with this key, on this shard.
+    Share(Key),
+    /// A DescribeShareGroupOffsets request, which needs no search.
+    Lag(Key),
+}
+
+/// A ListOffsets request, or another shard's part of one.
+struct PendingOffsets {
+    origin: Origin,
+    lookups: Vec<OffsetLookup>,
+    /// Each lookup's result. It is REQUEST_TIMED_OUT until the real one arrives.
+    results: Vec<OffsetFound>,
+    /// For each lookup, the error that a search reports if it finds no record.
+    if_not_found: Vec<ErrorCode>,
+}
+
+/// A request that has not begun, because one of its logs may be [opening].
+struct Postponed {
+    origin: Origin,
+    lookups: Vec<OffsetLookup>,
+    places: Vec<Result<Place, ErrorCode>>,
+    until: Instant,
+}
+
+/// The most lookups that a shard postpones. Further ones get NOT_LEADER_OR_FOLLOWER at once.
+const POSTPONED_MAX: usize = 100_000;
+
+/// The lookups in progress on one shard.
+#[derive(Default)]
+pub struct OffsetLookups {
+    pending: Gathers<PendingOffsets>,
+    /// The searches that wait for the bucket, by the key of their log.
+    waiting: BTreeMap<Key, Vec<ColdRead>>,
+    postponed: Vec<Postponed>,
+    /// The number of lookups in `postponed`.
+    postponed_count: usize,
+}
+
+impl OffsetLookups {
+    /// Begins a client's lookup.
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: ReplyTo,
+        lookups: Vec<(OffsetLookup, Result<Place, ErrorCode>)>,
+        respond: Respond<Vec<OffsetFound>>,
+    ) {
+        let (lookups, places) = lookups.into_iter().unzip();
+        self.look_up_offsets(cx, Origin::Client(to, respond, Arc::new(())), lookups, places);
+    }
+
+    /// Begins a lookup in the log in `slot` for a share partition, which gets the result by an
+    /// event.
+    pub fn find_for_share(
+        &mut self,
+        cx: &mut Context<'_>,
+        share: Key,
+        lookup: OffsetLookup,
+        slot: Key,
+    ) {
+        self.look_up_offsets(cx, Origin::Share(share), vec![lookup], vec![Ok(Place::Leader(slot))]);
+    }
+
+    /// Looks up the high watermarks of partitions that this broker leads.
+    pub fn find_ends(&mut self, cx: &mut Context<'_>, EndLookup { call, partitions }: EndLookup) {
+        let lookups = (0..).zip(partitions).map(|(entry, (_, of))| OffsetLookup {
+            entry,
+            of,
+            leader_epoch: -1,
+            timestamp: LATEST,
+            isolation: Isolation::Uncommitted,
+            is_for_any_replica: false,
+            timeout: None,
+        });
+        self.place_and_look_up(cx, Origin::Lag(call), lookups.collect());
+    }
+
+    /// Whether that lookup is still in progress.
+    pub fn contains(&self, key: Key) -> bool {
+        self.pending.get(key).is_some()
+    }
+
+    /// A connection has ended: its lookups are dropped.
+    pub fn disconnected(&mut self, conn: ConnId) {
+        let is_of_conn =
+            |it: &PendingOffsets| matches!(it.origin, Origin::Client(to, ..) if to.conn == conn);
+        for key in self.pending.keys_where(is_of_conn) {
+            self.pending.remove(key);
+        }
+    }
+
+    /// Answers the requests whose time is up. Call it once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        for key in self.pending.overdue(cx.core.now()) {
+            self.answer(cx, key);
+        }
+        self.postponed_count = 0;
+        for mut request in std::mem::take(&mut self.postponed) {
+            for (lookup, place) in request.lookups.iter().zip(&mut request.places) {
+                opening::follow(cx, lookup.of, place);
+            }
+            self.begin_or_postpone(cx, request);
+        }
+        // This ends the searches whose request or log is gone.
+        for read in std::mem::take(&mut self.waiting).into_values().flatten() {
+            cx.emit(Event::Search(read));
+        }
+    }
+
+    fn look_up_offsets(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        lookups: Vec<OffsetLookup>,
+        places: Vec<Result<Place, ErrorCode>>,
+    ) {
+        let until = cx.core.now() + opening::READ_WAIT_MAX;
+        self.begin_or_postpone(cx, Postponed { origin, lookups, places, until });
+    }
+
+    fn begin_or_postpone(&mut self, cx: &mut Context<'_>, request: Postponed) {
+        let mut entries = request.lookups.iter().zip(&request.places);
+        if entries.any(|(it, place)| *place == Ok(Place::Opening) && opening::will_lead(cx, it.of))
+            && cx.core.now() < request.until
+            && self.postponed_count < POSTPONED_MAX
+        {
+            self.postponed_count += request.lookups.len();
+            return self.postponed.push(request);
+        }
+        let Postponed { origin, lookups, places, .. } = request;
+        let timed_out = |lookup| OffsetFound::error(lookup, ErrorCode::RequestTimedOut);
+        let mut results: Vec<_> = lookups.iter().map(timed_out).collect();
+        let mut if_not_found = vec![ErrorCode::None; lookups.len()];
+        let mut remote = ByShard::default();
+        let mut searches = Vec::new();
+        for (at, (lookup, place)) in lookups.iter().zip(&places).enumerate() {
+            match *place {
+                Err(code) => results[at] = OffsetFound::error(lookup, code),
+                Ok(Place::Leader(slot) | Place::Follower(slot)) => {
+                    match self.offset_here(cx, lookup, slot) {
+                        Ok(Ok(found)) => results[at] = OffsetFound::of(lookup, found),
+                        Ok(Err(search)) => {
+                            if lookup.timestamp >= 0 && hides_committed(cx, lookup, slot) {
+                                if_not_found[at] = ErrorCode::OffsetNotAvailable;
+                            }
+                            searches.push((at, slot, search));
+                        }
+                        Err(code) => results[at] = OffsetFound::error(lookup, code),
+                    }
+                }
+                Ok(Place::OtherShard(shard)) => remote.push(shard, *lookup),
+                Ok(Place::Opening | Place::NoReplica) => {
+                    results[at] = OffsetFound::error(lookup, ErrorCode::NotLeaderOrFollower);
+                }
+                Ok(Place::Failed) => {
+                    results[at] = OffsetFound::error(lookup, ErrorCode::KafkaStorageError);
+                }
+            }
+        }
+        let wanted = match &origin {
+            Origin::Client(.., wanted) => Arc::downgrade(wanted),
+            Origin::Shard(.., wanted) => Weak::clone(wanted),
+            Origin::Share(_) | Origin::Lag(_) => Weak::new(),
+        };
+        let wait = lookups.first().and_then(|it| it.timeout).unwrap_or(Duration::MAX);
+        let wait = wait.min(PARTS_WAIT_MAX);
+        let key = self.pending.insert(PendingOffsets { origin, lookups, results, if_not_found });
+        if remote.shards() == 0 && searches.is_empty() {
+            return self.answer(cx, key);
+        }
+        self.pending.add_parts(key, remote.shards() + searches.len());
+        self.pending.set_deadline(key, cx.core.now() + wait);
+        for (shard, lookups) in remote.into_groups() {
+            let wanted = Weak::clone(&wanted);
+            cx.post(shard, Message::Offsets { request: key, lookups, wanted });
+        }
+        for (at, slot, (target, from, upto)) in searches {
+            let purpose = ReadFor::Offsets { request: key, at, target, from, upto };
+            cx.emit(Event::Search(ColdRead { slot, purpose, plan: ReadPlan::Empty }));
+        }
+    }
+
+    /// Returns the offset if it is known without a search. Otherwise returns the search to run, as
+    /// (timestamp, start offset, end offset).
+    #[allow(clippy::type_complexity)]
+    fn offset_here(
+        &self,
+        cx: &Context<'_>,
+        lookup: &OffsetLookup,
+        slot: Key,
+    ) -> Result<Result<Found, (i64, i64, i64)>, ErrorCode> {
+        let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let partition = &hosted.partition;
+        let leads = match partition.check_epoch(lookup.leader_epoch) {
+            // A stalled broker resigns before its partitions learn of the new leader.
+            Ok(()) => cx.world.place(hosted.of) != Some(Place::Follower(slot)),
+            Err(ErrorCode::NotLeaderOrFollower) => false,
+            Err(code) => return Err(code),
+        };
+        if !leads && !lookup.is_for_any_replica {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        if [LATEST, MAX_TIMESTAMP].contains(&lookup.timestamp) && hides_committed(cx, lookup, slot)
+        {
+            return Err(ErrorCode::OffsetNotAvailable);
+        }
+        let start = partition.earliest_offset();
+        let local_start = partition.log.local_start_offset();
+        let high = partition.readable_offset(lookup.isolation);
+        Ok(match lookup.timestamp {
+            LATEST if !leads => Ok(log_end(cx, slot)),
+            LATEST => Ok(Some((high, -1, partition.leader_epoch))),
+            EARLIEST => Ok(with_epoch(cx, slot, start)),
+            EARLIEST_LOCAL => Ok(with_epoch(cx, slot, local_start)),
+            target => Err((target, start, high)),
+        })
+    }
+
+    /// Takes the next step of a search: in the bucket's part of the log, or else on the disk. Each
+    /// step decides that anew, because local segments may be deleted at any time.
+    pub fn search(&mut self, cx: &mut Context<'_>, disk: &mut DiskReader, mut read: ColdRead) {
+        let ReadFor::Offsets { request, at, target, from, .. } = &mut read.purpose else { return };
+        let request = *request;
+        let at = *at;
+        let found = match reads::search(cx, read.slot, *target, *from) {
+            Ok(Step::Batch(timestamp, batch)) => {
+                *target = timestamp;
+                return disk.search_batch(cx, read, batch);
+            }
+            Ok(Step::Local(timestamp)) => {
+                *target = timestamp;
+                return disk.search(cx, read);
+            }
+            Ok(Step::Offset(offset)) => Ok(offset.and_then(|it| with_epoch(cx, read.slot, it))),
+            Err(Blocked::Loading) => return self.waiting.entry(read.slot).or_default().push(read),
+            // Clients of every version retry on this error code.
+            Err(Blocked::Unavailable) => Err(ErrorCode::LeaderNotAvailable),
+            Err(Blocked::Refused(code)) => Err(code),
+        };
+        self.offset_search_done(cx, request, at, found);
+    }
+
+    /// Continues the searches that wait for the bucket, in the log in `slot`.
+    pub fn resume_searches(&mut self, cx: &mut Context<'_>, slot: Key) {
+        for read in self.waiting.remove(&slot).unwrap_or_default() {
+            cx.emit(Event::Search(read));
+        }
+    }
+
+    /// Whether the client that asked is still there.
+    pub fn is_wanted(&self, request: Key) -> bool {
+        match self.pending.get(request).map(|pending| &pending.origin) {
+            Some(Origin::Client(..) | Origin::Share(_) | Origin::Lag(_)) => true,
+            Some(Origin::Shard(_, _, wanted)) => wanted.strong_count() > 0,
+            None => false,
+        }
+    }
+
+    /// A search by time has ended.
+    pub fn offset_search_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: Key,
+        at: usize,
+        found: Result<Found, ErrorCode>,
+    ) {
+        let Some(pending) = self.pending.get_mut(request) else { return };
+        let lookup = &pending.lookups[at];
+        pending.results[at] = match found {
+            Ok(None) => OffsetFound::error(lookup, pending.if_not_found[at]),
+            Ok(found) => OffsetFound::of(lookup, found),
+            Err(code) => OffsetFound::error(lookup, code),
+        };
+        self.offset_part_done(cx, request);
+    }
+
+    fn offset_part_done(&mut self, cx: &mut Context<'_>, request: Key) {
+        if self.pending.part_done(request) {
+            self.answer(cx, request);
+        }
+    }
+
+    fn answer(&mut self, cx: &mut Context<'_>, request: Key) {
+        let Some(PendingOffsets { origin, lookups, results, .. }) = self.pending.remove(request)
+        else {
+            return;
+        };
+        match origin {
+            Origin::Shard(shard, request, _) => {
+                cx.post(shard, Message::OffsetsFound { request, results });
+            }
+            Origin::Share(share) => cx.emit(ShareEvent::StartFound(share, results[0])),
+            Origin::Client(to, respond, _) => cx.respond((to, respond), results),
+            Origin::Lag(request) => {
+                let end = |it: OffsetFound| {
+                    if it.error.is_none() { Ok(it.offset) } else { Err(it.error) }
+                };
+                let ends = lookups.iter().map(|it| it.of).zip(results.into_iter().map(end));
+                cx.post(cx.world.shard, Message::EndsFound { request, ends: ends.collect() });
+            }
+        }
+    }
+
+    /// Another shard asks for offsets of partitions of this one.
+    pub fn serve_shard(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: usize,
+        (request, wanted): (Key, Weak<()>),
+        lookups: Vec<OffsetLookup>,
+    ) {
+        self.place_and_look_up(cx, Origin::Shard(from, request, wanted), lookups);
+    }
+
+    fn place_and_look_up(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        lookups: Vec<OffsetLookup>,
+    ) {
+        let place = |lookup: &OffsetLookup| {
+            let place = cx.world.place(lookup.of).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            if matches!(origin, Origin::Shard(..)) { place.if_owned() } else { Ok(place) }
+        };
+        let places = lookups.iter().map(place).collect();
+        self.look_up_offsets(cx, origin, lookups, places);
+    }
+
+    /// Another shard has found its part.
+    pub fn offsets_found(&mut self, cx: &mut Context<'_>, request: Key, results: Vec<OffsetFound>) {
+        let Some(pending) = self.pending.get_mut(request) else { return };
+        for result in results {
+            let entry = result.entry as usize;
+            pending.results[entry] = result;
+        }
+        self.offset_part_done(cx, request);
+    }
+}
+
+/// An offset of a log, with its leader epoch.
+fn with_epoch(cx: &Context<'_>, slot: Key, offset: i64) -> Found {
+    let partition = &cx.logs.get(slot)?.partition;
+    let epoch = match partition.log.epochs().epoch_for_offset(offset) {
+        // The present epoch begins at the end of the log, with or without a record.
+        None if offset == partition.log.end_offset() => partition.leader_epoch,
+        epoch => epoch.unwrap_or(-1),
+    };
+    Some((offset, -1, epoch))
+}
+
+/// The end of a log, with the leader epoch of its last record.
+fn log_end(cx: &Context<'_>, slot: Key) -> Found {
+    let log = &cx.logs.get(slot)?.partition.log;
+    let end = log.end_offset();
+    Some((end, -1, log.epochs().epoch_for_offset(end - 1).unwrap_or(-1)))
+}
+
+/// Whether a client may have seen more records at the previous leader than it can here (KIP-207).
+fn hides_committed(cx: &Context<'_>, lookup: &OffsetLookup, slot: Key) -> bool {
+    lookup.isolation != Isolation::Replica
+        && cx.logs.get(slot).is_some_and(|it| it.partition.is_high_watermark_stale())
+}

@@ -1,0 +1,500 @@
+//! Runs requests that address many partitions. Each entry goes to the shard that owns its
+//! partition. When the last result has arrived, the results are passed on in request order.
+//!
+//! Invariants: every entry gets exactly one result. The owner answers at once from memory, with two
+//! exceptions: a marker is answered when it is replicated, and DeleteRecords waits for the
+//! checkpoint and the followers. A request causes one message per owning shard, however many
+//! partitions it has. A shard appends markers in the order in which they have reached it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use ringlog_api::ReplyTo;
+use ringlog_api::outcome::{PartitionCall, Respond};
+use ringlog_api::partitions::{Answer, Answers, MarkerSource, PartitionRequest, PartitionRequests};
+use ringlog_coordinators::Markers;
+use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_partition::gather::{ByShard, Gathers};
+use ringlog_partition::replica::{Advanced, Role};
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_storage::producer::ProducerEntry;
+use ringlog_storage::transaction::Marker;
+use ringlog_wire::api::describe_producers::ProducerState;
+use ringlog_wire::error::ErrorCode;
+
+use crate::context::Context;
+use crate::coordinators::Coordinators;
+use crate::message::event::{Event, RemoteMarker};
+use crate::message::{AfterCheckpoint, Answered, Message, RequestEntry};
+use crate::requests::PARTS_WAIT_MAX;
+use crate::requests::settlements::{MarkerCaller, Settlements, append_marker, led};
+
+/// The most producers that one shard lists in a response: about 10 MiB.
+const PRODUCERS_LISTED_MAX: usize = 1 << 18;
+
+/// The most markers that a shard appends in one turn. They take about 2 ms.
+const MARKERS_PER_TURN: usize = 2048;
+
+/// The recipient of the answers.
+enum Origin {
+    Client(ReplyTo, Respond<Answers>),
+    /// A request from another shard: that shard, its key there, and each entry's position there.
+    Shard(usize, Key, Vec<u32>),
+    /// The transaction coordinator of (slot, incarnation), whose markers these are.
+    Coordinator((Key, u64), Markers),
+}
+
+/// A request whose results are being gathered.
+struct Pending {
+    answers: Answers,
+    origin: Origin,
+}
+
+/// An entry of a request that asks for a marker in a partition of this shard.
+struct MarkerWrite {
+    call_key: Key,
+    entry: u32,
+    place: Place,
+    subrequest: PartitionRequest,
+}
+
+/// An entry of a DeleteRecords request that waits for the followers.
+struct Deletion {
+    call_key: Key,
+    entry: u32,
+    log_start: i64,
+    deadline_ms: i64,
+}
+
+impl Deletion {
+    /// The deletion's result, or `None` while it still waits for followers.
+    fn outcome(&self, cx: &mut Context<'_>, slot: Key) -> Option<Result<(), ErrorCode>> {
+        let Some(hosted) = cx.logs.get_mut(slot).filter(|it| it.partition.is_leader()) else {
+            return Some(Err(ErrorCode::NotLeaderOrFollower));
+        };
+        // An eligible leader replica can be elected without ever fetching again.
+        let metadata = cx.world.image.partition(hosted.of.topic, hosted.of.index);
+        let is_awaited =
+            |id| cx.world.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
+        if hosted.partition.confirm_deletion(self.log_start, is_awaited) {
+            Some(Ok(()))
+        } else {
+            (self.deadline_ms <= cx.core.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))
+        }
+    }
+}
+
+/// The requests in progress on one shard.
+#[derive(Default)]
+pub struct PartitionCalls {
+    pending: Gathers<Pending>,
+    /// The deletions that wait for followers, by the slot of their partition.
+    deletions: BTreeMap<Key, Vec<Deletion>>,
+    /// The markers that wait for a later turn. Each is an open part of its request.
+    postponed: VecDeque<MarkerWrite>,
+    /// How many markers this turn has appended or refused.
+    markers_in_turn: usize,
+    /// Ends the transactions that no coordinator will end.
+    pub settlements: Settlements,
+}
+
+impl PartitionCalls {
+    /// Starts a client's request.
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        to: ReplyTo,
+        call: PartitionCall,
+    ) {
+        let has_markers = call.subrequests.iter().any(is_marker);
+        let origin = Origin::Client(to, call.respond);
+        let key = self.begin_call(cx, coordinators, origin, call.subrequests);
+        if has_markers {
+            // The sender repeats a marker that has timed out.
+            self.pending.set_deadline(key, cx.core.now() + PARTS_WAIT_MAX);
+        }
+        self.answered(cx, coordinators, key, []);
+    }
+
+    /// Writes a transaction's markers, and tells its coordinator of each.
+    pub fn write_markers(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        coordinator: (Key, u64),
+        mut markers: Markers,
+    ) {
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+        for (topic, index) in std::mem::take(&mut markers.partitions) {
+            let leader =
+                cx.world.placed(&topic, index).ok().and_then(|(of, _)| cx.world.remote_leader(of));
+            by_leader.entry(leader).or_default().push((topic, index));
+        }
+        for (leader, partitions) in by_leader {
+            let markers = Markers { partitions, ..markers.clone() };
+            let Some(leader) = leader else {
+                self.write_markers_here(cx, coordinators, coordinator, markers);
+                continue;
+            };
+            let answers = vec![Err(ErrorCode::UnknownServerError); markers.partitions.len()];
+            let origin = Origin::Coordinator(coordinator, markers.clone());
+            let call_key = self.pending.insert(Pending { answers, origin });
+            self.pending.add_parts(call_key, 1);
+            cx.emit(Event::SendMarker(leader, RemoteMarker { call_key, markers }));
+        }
+    }
+
+    fn write_markers_here(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        coordinator: (Key, u64),
+        markers: Markers,
+    ) {
+        let Markers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = markers;
+        let marker = Marker { producer_id, producer_epoch, coordinator_epoch, committed };
+        let version = markers.transaction_version;
+        let source = MarkerSource::OwnCoordinator;
+        let subrequest = |(topic, index): &(String, i32)| {
+            let (of, place) = cx.world.placed(topic, *index)?;
+            Ok((of, place, PartitionRequest::WriteMarker { marker, version, source }))
+        };
+        let subrequests = markers.partitions.iter().map(subrequest).collect();
+        let origin = Origin::Coordinator(coordinator, markers);
+        let key = self.begin_call(cx, coordinators, origin, subrequests);
+        self.answered(cx, coordinators, key, []);
+    }
+
+    /// Shard `from` asks about partitions of this one.
+    pub fn serve_shard(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        from: usize,
+        request: Key,
+        entries: &[RequestEntry],
+    ) {
+        let subrequest = |item: &RequestEntry| match cx.world.place(item.of) {
+            // This shard's metadata may lag, so only the coordinator's metadata decides that a
+            // topic is gone.
+            None if matches!(item.subrequest, PartitionRequest::WriteMarker { .. }) => {
+                Err(ErrorCode::NotLeaderOrFollower)
+            }
+            None => Err(ErrorCode::UnknownTopicOrPartition),
+            Some(place) => Ok((item.of, place.if_owned()?, item.subrequest)),
+        };
+        let subrequests = entries.iter().map(subrequest).collect();
+        let origin = Origin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
+        let key = self.begin_call(cx, coordinators, origin, subrequests);
+        self.answered(cx, coordinators, key, []);
+    }
+
+    /// One part of a request has ended, with these answers.
+    pub fn answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        key: Key,
+        answers: impl IntoIterator<Item = Answered>,
+    ) {
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        for Answered { entry, result } in answers {
+            pending.answers[entry as usize] = result;
+        }
+        if self.pending.part_done(key) {
+            self.answer(cx, coordinators, key);
+        }
+    }
+
+    fn answer(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators, key: Key) {
+        let Some(Pending { answers, origin }) = self.pending.remove(key) else { return };
+        match origin {
+            Origin::Client(to, respond) => cx.respond((to, respond), answers),
+            Origin::Shard(shard, request, entries) => {
+                let answers = entries.into_iter().zip(answers);
+                let answers = answers.map(|(entry, result)| Answered { entry, result }).collect();
+                cx.post(shard, Message::Answers { request, answers });
+            }
+            Origin::Coordinator(which, markers) => {
+                coordinators.markers_written(cx, which, markers, answers);
+            }
+        }
+    }
+
+    /// Answers local entries and sends the others to their shards. The caller holds one open part,
+    /// so that the request cannot complete before the caller calls `answered`.
+    fn begin_call(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        origin: Origin,
+        subrequests: PartitionRequests,
+    ) -> Key {
+        let answers = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();
+        let key = self.pending.insert(Pending { answers, origin });
+        let mut remote = ByShard::default();
+        let mut told = 0;
+        let mut deletions = Vec::new();
+        for (entry, subrequest) in (0..).zip(subrequests) {
+            let answer = match subrequest {
+                Err(code) => Some(Err(code)),
+                Ok((of, Place::OtherShard(shard), subrequest)) => {
+                    remote.push(shard, RequestEntry { entry, of, subrequest });
+                    None
+                }
+                Ok((_, place, subrequest @ PartitionRequest::WriteMarker { .. })) => {
+                    self.pending.add_parts(key, 1);
+                    self.postponed.push_back(MarkerWrite {
+                        call_key: key,
+                        entry,
+                        place,
+                        subrequest,
+                    });
+                    None
+                }
+                Ok((of, Place::Opening, PartitionRequest::Size))
+                    if cx.world.role(of) != Role::NoReplica =>
+                {
+                    let size = cx.shared.dirs.homes().get(of).map(|it| Answer::Size(it.closed));
+                    Some(size.ok_or(ErrorCode::NotLeaderOrFollower))
+                }
+                Ok((_, place, subrequest)) => {
+                    let answer = self.answer_here(cx, place, subrequest, &mut told);
+                    if let (&Ok(Answer::LowWatermark(log_start)), Place::Leader(slot)) =
+                        (&answer, place)
+                        && let PartitionRequest::DeleteRecords { timeout_ms, .. } = subrequest
+                    {
+                        let deadline_ms = cx.core.steady_ms() + i64::from(timeout_ms);
+                        self.await_followers(
+                            slot,
+                            Deletion { call_key: key, entry, log_start, deadline_ms },
+                        );
+                        deletions.push((entry, slot));
+                    }
+                    Some(answer)
+                }
+            };
+            if let (Some(answer), Some(pending)) = (answer, self.pending.get_mut(key)) {
+                pending.answers[entry as usize] = answer;
+            }
+        }
+        self.pending.add_parts(key, 1 + remote.shards());
+        for (shard, entries) in remote.into_groups() {
+            cx.post(shard, Message::Subrequests { request: key, entries });
+        }
+        if !deletions.is_empty() {
+            self.await_checkpoint(cx, key, deletions);
+        }
+        self.write_postponed(cx, coordinators);
+        key
+    }
+
+    /// Whether markers or questions wait for [`PartitionCalls::resume`].
+    pub fn has_postponed(&self) -> bool {
+        !self.postponed.is_empty() || self.settlements.has_work()
+    }
+
+    /// Appends the markers for which earlier turns had no time. The shard calls this once a turn.
+    pub fn resume(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
+        self.markers_in_turn = 0;
+        self.settlements.ask(cx);
+        self.write_postponed(cx, coordinators);
+    }
+
+    fn write_postponed(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
+        while self.markers_in_turn < MARKERS_PER_TURN
+            && let Some(write) = self.postponed.pop_front()
+        {
+            self.markers_in_turn += 1;
+            // The sender repeats the markers of a request that has timed out.
+            if self.pending.get(write.call_key).is_some()
+                && let Err(code) = self.write_marker(cx, coordinators, &write)
+            {
+                let refusal = Answered { entry: write.entry, result: Err(code) };
+                self.answered(cx, coordinators, write.call_key, [refusal]);
+            }
+        }
+    }
+
+    fn await_followers(&mut self, slot: Key, deletion: Deletion) {
+        self.pending.add_parts(deletion.call_key, 1);
+        self.deletions.entry(slot).or_default().push(deletion);
+    }
+
+    /// Completes the deletions of the log in `slot` that all live followers have applied or that
+    /// have timed out.
+    pub fn check_deletions(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(mut deletions) = self.deletions.remove(&slot) else { return };
+        deletions.retain(|deletion| {
+            let Some(outcome) = deletion.outcome(cx, slot) else { return true };
+            let failure =
+                outcome.err().map(|code| Answered { entry: deletion.entry, result: Err(code) });
+            cx.post(
+                cx.world.shard,
+                Message::Answers {
+                    request: deletion.call_key,
+                    answers: failure.into_iter().collect(),
+                },
+            );
+            false
+        });
+        if !deletions.is_empty() {
+            self.deletions.insert(slot, deletions);
+        }
+    }
+
+    /// Times deletions and markers out, once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
+        self.settlements.tick(cx, coordinators);
+        for key in self.pending.overdue(cx.core.now()) {
+            self.answer(cx, coordinators, key);
+        }
+        for slot in self.deletions.keys().copied().collect::<Vec<_>>() {
+            self.check_deletions(cx, slot);
+        }
+    }
+
+    /// Holds a request back until the log start offsets of its (entry, slot) pairs are on disk.
+    fn await_checkpoint(&mut self, cx: &mut Context<'_>, request: Key, deletions: Vec<(u32, Key)>) {
+        let mut by_dir = BTreeMap::<_, Vec<_>>::new();
+        for (entry, slot) in &deletions {
+            by_dir.entry(cx.logs.dir_of(*slot)).or_default().push(*entry);
+        }
+        self.pending.add_parts(request, by_dir.len());
+        let slots: BTreeSet<_> = deletions.into_iter().map(|(_, slot)| slot).collect();
+        let report = |slot| Some(cx.logs.get_mut(slot)?.report_offsets());
+        let ends = slots.into_iter().filter_map(report).collect();
+        cx.post(0, Message::RecoveryPoints(ends));
+        for (dir, entries) in by_dir {
+            let after = AfterCheckpoint::Deletions { request, entries };
+            cx.post(0, Message::SaveCheckpoints(dir, after));
+        }
+    }
+
+    /// Appends a marker. Its entry is answered once the marker is replicated.
+    fn write_marker(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        &MarkerWrite { call_key, entry, place, subrequest }: &MarkerWrite,
+    ) -> Result<(), ErrorCode> {
+        let PartitionRequest::WriteMarker { mut marker, version, source } = subrequest else {
+            unreachable!("only this is answered later")
+        };
+        let slot = match place {
+            Place::Leader(slot) => slot,
+            Place::Failed => return Err(ErrorCode::KafkaStorageError),
+            Place::Opening | Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica => {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
+        };
+        let producers = led(cx, slot).ok_or(ErrorCode::NotLeaderOrFollower)?.log.producers();
+        let known = producers.get(marker.producer_id);
+        if source == MarkerSource::OwnCoordinator
+            && cx.shared.config.is_single_node()
+            && let Some(known) = known
+        {
+            // A single node has no other coordinator. Its own markers must be written even if a
+            // client has claimed a higher epoch with WriteTxnMarkers, or the transaction would
+            // never end.
+            marker.coordinator_epoch = marker.coordinator_epoch.max(known.coordinator_epoch);
+        }
+        let caller = MarkerCaller { call_key, entry, committed: marker.committed };
+        if source != MarkerSource::Operator {
+            // A marker has the epoch of its transaction or the next one, so it must not end an
+            // older transaction. The coordinator repeats it after this error.
+            let epoch = marker.producer_epoch.saturating_sub(1);
+            if cx.must_settle_first(slot, marker.producer_id, epoch) {
+                return Err(ErrorCode::NotEnoughReplicas);
+            }
+        } else if known.is_some_and(|it| it.transaction_first_offset.is_some())
+            && known.is_some_and(|it| it.epoch <= marker.producer_epoch)
+            && cx.world.topics.named(TRANSACTIONS_TOPIC).is_some()
+        {
+            return self.settlements.request(cx, slot, marker.producer_id, caller);
+        }
+        append_marker(cx, coordinators, slot, &marker, version, &[caller])
+    }
+
+    /// Answers one entry from a partition of this shard. `told` counts the producers listed so far.
+    fn answer_here(
+        &mut self,
+        cx: &mut Context<'_>,
+        place: Place,
+        subrequest: PartitionRequest,
+        told: &mut usize,
+    ) -> Result<Answer, ErrorCode> {
+        let slot = match place {
+            Place::Leader(slot) => slot,
+            Place::Failed => return Err(ErrorCode::KafkaStorageError),
+            Place::Follower(slot)
+                if matches!(
+                    subrequest,
+                    PartitionRequest::Size
+                        | PartitionRequest::Producers
+                        | PartitionRequest::EpochEnd { .. }
+                ) =>
+            {
+                slot
+            }
+            Place::Opening | Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica => {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
+        };
+        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
+        let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+        match subrequest {
+            PartitionRequest::EpochEnd { current_epoch, epoch } => {
+                partition.check_epoch(current_epoch)?;
+                Ok(Answer::EpochEnd(partition.end_of_epoch(epoch)))
+            }
+            PartitionRequest::DeleteRecords { before, .. } => {
+                let mut advanced = Advanced::default();
+                let low = partition.delete_records(before, &mut advanced)?;
+                cx.emit(Event::Advanced(slot, advanced));
+                cx.logs.touch(slot);
+                Ok(Answer::LowWatermark(low))
+            }
+            PartitionRequest::Producers => {
+                let producers = partition.log.producers();
+                *told += producers.count();
+                if *told > PRODUCERS_LISTED_MAX {
+                    cx.refused(Lack::CallMemory, Fault::Client, &"a DescribeProducers request");
+                    return Err(ErrorCode::UnknownServerError);
+                }
+                let mut found: Vec<_> =
+                    producers.iter().map(|(id, entry)| producer_state(id, entry)).collect();
+                found.sort_unstable_by_key(|state| state.producer_id);
+                for state in found.iter_mut().filter(|it| it.current_txn_start_offset >= 0) {
+                    state.hanging = self.settlements.is_hanging(cx, slot, state.producer_id).into();
+                }
+                Ok(Answer::Producers(found))
+            }
+            PartitionRequest::Size => Ok(Answer::Size(partition.extent())),
+            PartitionRequest::WriteMarker { .. } => unreachable!("a marker is answered later"),
+        }
+    }
+}
+
+fn is_marker<P>(subrequest: &Result<(P, Place, PartitionRequest), ErrorCode>) -> bool {
+    matches!(subrequest, Ok((_, _, PartitionRequest::WriteMarker { .. })))
+}
+
+/// The error that an entry has until its result arrives. Only a marker can end without a result.
+fn if_unanswered<P>(subrequest: &Result<(P, Place, PartitionRequest), ErrorCode>) -> ErrorCode {
+    if is_marker(subrequest) { ErrorCode::RequestTimedOut } else { ErrorCode::UnknownServerError }
+}
+
+fn producer_state(producer_id: i64, entry: &ProducerEntry) -> ProducerState {
+    ProducerState {
+        producer_id,
+        producer_epoch: i32::from(entry.epoch),
+        last_sequence: entry.last().map_or(-1, |batch| batch.last_sequence),
+        last_timestamp: entry.timestamp,
+        coordinator_epoch: entry.coordinator_epoch,
+        current_txn_start_offset: entry.transaction_first_offset.unwrap_or(-1),
+        ..ProducerState::default()
+    }
+}

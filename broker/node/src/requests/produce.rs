@@ -1,0 +1,881 @@
+//! Runs Produce requests.
+//!
+//! The request is parsed in place. For each partition, the batch is validated and appended to its
+//! log, on this shard or over the bus on the owning shard. The response is sent once all batches
+//! are durable. A request with acks = 0 gets no response, and an error closes its connection (rule
+//! 11 of `wire/PROTOCOL.md`). On each shard, a limit of 100 MiB bounds the decompressed size of
+//! a request's batches, and that size counts against the connection's share of the turn. A batch
+//! that begins a transaction in its partition first waits for the transaction coordinator
+//! ([`verify`]), and one that its log cannot take at once waits in a queue ([`waiting`]).
+
+mod crossing;
+mod prefetch;
+mod slow;
+mod verify;
+mod waiting;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringlog_api::produce::{Entry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction};
+use ringlog_api::{PARTITIONS_MAX, ReplyTo, Request, produce};
+use ringlog_dirs::log_dirs::LogDir;
+use ringlog_dirs::space::SpaceAccount;
+use ringlog_metadata::access::{Operation, Resource};
+use ringlog_metadata::rules::TopicRules;
+use ringlog_metadata::{TopicPartition, names};
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::waits::Wait;
+use ringlog_partition::gather::{ByShard, Gathers};
+use ringlog_partition::replica::early::{EarlyProducers, UnknownPartitions};
+use ringlog_partition::replica::{Acks, Guard, Partition, Role, TopicName, Waiter, WaitsFor};
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::topics::{Place, Topic};
+use ringlog_partition::validate;
+use ringlog_partition::validate::{BatchContext, ProduceError};
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Landing;
+use ringlog_storage::Appended;
+use ringlog_wire::Uuid;
+use ringlog_wire::api::produce::{RequestView, TopicView};
+use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES};
+use ringlog_wire::error::ErrorCode;
+use ringlog_wire::header::RequestHeader;
+use smallvec::SmallVec;
+
+pub use self::crossing::Landed;
+use self::slow::{Allowance, REQUEST_WORK, TURN_WORK};
+use self::verify::{PendingVerification, Unverified, origin_of};
+use self::waiting::Queues;
+use crate::context::Context;
+use crate::context::logs::Hosted;
+use crate::context::outbox::ToClient;
+use crate::memory::account::Use;
+use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
+use crate::message::event::{DEAD_LETTERS_TIMEOUT, DeadLetters, ShareEvent};
+use crate::message::{Forwarded, Message, ProduceFor, ProducePart, Produced};
+use crate::requests::opening::will_lead;
+use crate::requests::saturation::Saturation;
+
+/// Who gets the results of a produce request.
+#[derive(Clone, Copy, Debug)]
+enum Producer {
+    Client(ReplyTo),
+    /// The share partition with this key, which writes dead letters.
+    Share(Key),
+}
+
+/// A produce request that waits for its partitions; each waiting entry is one part. Most requests
+/// have one partition and need no extra allocation.
+#[derive(Debug)]
+struct PendingProduce {
+    to: Producer,
+    acks: Acks,
+    /// Each topic, with the number of entries that belong to it.
+    topics: SmallVec<[(Arc<TopicName>, usize); 1]>,
+    entries: SmallVec<[Entry; 1]>,
+}
+
+/// How far a batch has come on its way to the log.
+#[derive(Clone, Copy)]
+enum Stage {
+    /// The batch is as its client has sent it.
+    Received,
+    /// The batch is valid, and has the form in which it is stored.
+    Checked,
+    /// The batch is checked, and its transaction was verified for the log in this slot.
+    Verified(Key, Guard),
+}
+
+/// A batch on its way to a partition of this shard, without its bytes.
+#[derive(Clone, Copy)]
+struct Offer {
+    to: TopicPartition,
+    /// Who is notified when the batch is durable.
+    waiter: Waiter,
+    stage: Stage,
+}
+
+impl Offer {
+    /// The batch at position `entry` of a `request` that waits on `shard`.
+    fn received(to: TopicPartition, shard: usize, request: Key, entry: u32) -> Offer {
+        let what = WaitsFor::Produce;
+        let waiter = Waiter { what, shard, request, entry, base_offset: -1, log_append_time: -1 };
+        Offer { to, waiter, stage: Stage::Received }
+    }
+}
+
+/// Why a batch is not in its log.
+enum Setback {
+    /// The cause will pass, so the batch has to be offered again.
+    Wait(Wait),
+    Refused(ProduceError),
+}
+
+impl<T: Into<ProduceError>> From<T> for Setback {
+    fn from(refusal: T) -> Setback {
+        Setback::Refused(refusal.into())
+    }
+}
+
+/// The parameters and state shared by all appends of one request.
+struct Terms {
+    on_behalf: ProduceFor,
+    allowance: Allowance,
+    acks: Acks,
+    version: i16,
+    /// How many more record errors the response may list.
+    problems_left: usize,
+    transactional_id: Option<Arc<str>>,
+    /// The batches that wait for the transaction coordinator.
+    unverified: Vec<Unverified>,
+    /// [`ProducePart::is_overtaking`] for the records that are being appended.
+    is_overtaking: bool,
+    /// The records of the request's only partition, if they were received into a separate chunk.
+    landed: Option<Landing>,
+}
+
+impl Terms {
+    fn new(on_behalf: ProduceFor, version: i16, transactional_id: Option<Arc<str>>) -> Terms {
+        let problems_left = RECORD_ERRORS_MAX;
+        let unverified = Vec::new();
+        Terms {
+            on_behalf,
+            allowance: Allowance::WHOLE,
+            acks: match on_behalf {
+                ProduceFor::Request(_, acks) => acks,
+                ProduceFor::Nobody(_) => Acks::None,
+            },
+            version,
+            problems_left,
+            transactional_id,
+            unverified,
+            is_overtaking: false,
+            landed: None,
+        }
+    }
+
+    /// Splits off the terms of one batch that has to wait.
+    fn for_later(&mut self) -> Terms {
+        let problems_left = self.problems_left.min(validate::RECORD_PROBLEMS_MAX);
+        self.problems_left -= problems_left;
+        Terms {
+            allowance: self.allowance.for_later(),
+            problems_left,
+            is_overtaking: self.is_overtaking,
+            ..Terms::new(self.on_behalf, self.version, self.transactional_id.clone())
+        }
+    }
+
+    fn context<'a>(&self, rules: &'a TopicRules, now_ms: i64) -> BatchContext<'a> {
+        BatchContext {
+            rules,
+            produce_version: self.version,
+            now_ms,
+            problems_max: self.problems_left,
+        }
+    }
+
+    /// A partition's records, from the request itself or from the separate chunk.
+    fn records<'a>(&'a self, of_request: Option<&'a [u8]>) -> Option<&'a [u8]> {
+        of_request.or(self.landed.as_deref())
+    }
+}
+
+/// The state of a request while its partitions are being processed.
+struct Plan<'a> {
+    /// The request's body.
+    body: &'a [u8],
+    /// The same bytes in a form that other shards can hold, once one of them needs it.
+    shared_body: Option<Bytes>,
+    pending: PendingProduce,
+    /// The key under which the request will wait.
+    key: Key,
+    terms: Terms,
+    refusal: Option<ProduceError>,
+    /// Whether the request's error takes precedence over an unknown partition.
+    refused_first: bool,
+    /// Whether the client may write to the coordinators' topics.
+    is_admin: bool,
+    /// Parts for other shards, by shard.
+    remote: ByShard<ProducePart>,
+}
+
+/// Closes the connection after a produce with acks = 0 has failed. The client has no other way to
+/// learn of the error.
+pub fn fail_unacked(cx: &mut Context<'_>, conn: ConnId, error: ErrorCode) {
+    cx.counters.error(ringlog_wire::api::produce::API.key, error);
+    cx.close(conn, format!("a produce with acks = 0 failed: {}", error.name()));
+}
+
+/// The first version of Produce that names topics by their ids (KIP-516).
+const TOPIC_ID_VERSION: i16 = 13;
+
+fn topic_of<'a>(cx: &'a Context<'_>, view: &TopicView<'_>, version: i16) -> Option<&'a Arc<Topic>> {
+    if version >= TOPIC_ID_VERSION {
+        cx.world.topics.with_id(view.topic_id)
+    } else {
+        cx.world.topics.named(view.name)
+    }
+}
+
+/// The first [congested](crate::memory::congestion) topic that a Produce request names. `landed_body` is
+/// the request's body if that is not in its `frame`.
+#[cold]
+pub fn congested_topic(cx: &Context<'_>, frame: &[u8], landed_body: Option<&[u8]>) -> Option<Uuid> {
+    let api = &ringlog_wire::api::produce::API;
+    let (header, body) = RequestHeader::parse(api, frame).ok()?;
+    let version = Some(header.version).filter(|version| api.serves(*version))?;
+    let view = RequestView::parse(version, landed_body.unwrap_or(body)).ok()?;
+    let topics = view.topics().take(PARTITIONS_MAX).filter_map(|it| topic_of(cx, &it, version));
+    cx.shared.pressure.congestion.first_of(topics.map(|topic| topic.name.id))
+}
+
+fn count_refusal(cx: &mut Context<'_>, to: TopicPartition) {
+    let place = cx.world.place(to).unwrap_or(Place::Failed);
+    cx.topic_counts(place, to.topic).refused();
+}
+
+/// What a batch of `bytes` has to wait for before the log in `slot` can take it.
+fn passing_obstacle(cx: &mut Context<'_>, slot: Key, stage: Stage, bytes: usize) -> Option<Wait> {
+    // Each partition of a request may begin a chunk, however small its batch is.
+    let has_memory = cx.make_room_for_records(bytes) || cx.core.pool().free_bytes() > 0;
+    let hosted = cx.logs.get(slot)?;
+    let is_moving = match stage {
+        // A verification holds only for this opening of the log.
+        Stage::Verified(..) => hosted.is_switching(),
+        Stage::Received | Stage::Checked => hosted.move_step.is_some(),
+    };
+    let reason = if is_moving {
+        Wait::Log
+    } else if hosted.partition.log.has_many_unsealed_segments() {
+        Wait::Roll
+    } else if !has_memory {
+        Wait::RecordMemory
+    } else {
+        return None;
+    };
+    let is_lasting =
+        hosted.deleted || hosted.partition.log.is_failed() || cx.log_dir(slot).is_down();
+    (!is_lasting).then_some(reason)
+}
+
+fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
+    let to = match pending.to {
+        Producer::Client(to) => to,
+        Producer::Share(key) => {
+            return cx.emit(ShareEvent::DeadLettersWritten(key, pending.entries[0].error));
+        }
+    };
+    for entry in pending.entries.iter().filter(|entry| !entry.error.is_none()) {
+        cx.counters.error(to.api.key, entry.error);
+    }
+    let bytes = produce::reply(cx.world, to, &pending.topics, &pending.entries);
+    cx.reply(to, bytes.into());
+}
+
+/// Whether a producer sends a batch again after the log refused it with this error.
+fn is_retried_by_producer(error: ErrorCode) -> bool {
+    matches!(
+        error,
+        ErrorCode::RequestTimedOut
+            | ErrorCode::KafkaStorageError
+            | ErrorCode::NotEnoughReplicas
+            | ErrorCode::ConcurrentTransactions
+    )
+}
+
+/// Queues the answer for an appended batch until the partition has what `acks` asks for.
+fn wait_for_acks(
+    partition: &mut Partition<LogMemory>,
+    acks: Acks,
+    appended: &Appended,
+    waiter: Waiter,
+) {
+    let Appended { base_offset, last_offset, log_append_time, .. } = *appended;
+    partition.wait(acks, last_offset + 1, Waiter { base_offset, log_append_time, ..waiter });
+}
+
+/// Whether a batch was received into a separate chunk at exactly the position that its log needs,
+/// so that the log can adopt the chunk without a copy.
+fn lies_in_place(
+    partition: &Partition<LogMemory>,
+    now_ms: i64,
+    batch: &Batch<'_>,
+    landed: Option<&Landing>,
+) -> bool {
+    landed.is_some_and(|landing| {
+        std::ptr::eq(batch.body(), &landing[HEADER_BYTES..])
+            // Copy a batch that fits the log's last chunk, or that chunk would be cached mostly
+            // empty.
+            && partition.log.chunk_room() < batch.header().size()
+            && partition.log.lands_at(now_ms, batch.header()) == Some(landing.start())
+    })
+}
+
+/// Why a log directory does not take a batch of `bytes`. If it does, they are charged to `account`.
+fn disk_obstacle(dir: &LogDir, account: &mut SpaceAccount, bytes: usize) -> Option<&'static str> {
+    if dir.is_down() {
+        return Some("The broker's disk hangs or fails.");
+    }
+    (!account.admit(&dir.space, bytes as u64)).then_some("The broker's disk is nearly full.")
+}
+
+/// Refuses a batch that meets an obstacle on its disk, or that would overtake a refused one.
+fn admit_in_order(
+    early: &mut EarlyProducers,
+    hosted: &Hosted,
+    header: &BatchHeader,
+    is_overtaking: bool,
+    obstacle: Option<&'static str>,
+    steady_ms: i64,
+) -> Result<(), ProduceError> {
+    // A log that knows the producer detects sequence gaps itself.
+    let is_unknown = || hosted.partition.log.producers().get(header.producer_id).is_none();
+    let overtakes = (early.must_wait(hosted.of, header) || is_overtaking) && is_unknown();
+    if let Some(why) = obstacle {
+        if is_unknown() {
+            early.refused(hosted.of, header, steady_ms);
+        }
+        return Err((ErrorCode::KafkaStorageError, why).into());
+    }
+    if overtakes {
+        let why = "An earlier batch of this producer was refused and must be sent again first.";
+        return Err((ErrorCode::OutOfOrderSequenceNumber, why).into());
+    }
+    Ok(())
+}
+
+/// The produce requests in flight on one shard.
+#[derive(Default)]
+pub struct Produces {
+    /// Finds the partitions whose records keep the shard busy.
+    pub saturation: Saturation,
+    pending: Gathers<PendingProduce>,
+    /// Verifications sent to transaction coordinators, with the records that wait for them.
+    verifications: Slab<PendingVerification>,
+    /// Records of other shards that wait for memory, oldest first. They count in their senders'
+    /// accounts, which bounds this queue and holds their producers back.
+    backlog: VecDeque<(usize, Forwarded)>,
+    /// Producers whose batches were refused while their log was not open or the disk was full.
+    early: EarlyProducers,
+    unknown: UnknownPartitions,
+    /// Decompresses batches, one at a time.
+    codecs: Codecs,
+    queues: Queues,
+    /// The [work](slow) of this turn for this shard's clients.
+    client_work: u64,
+    /// The same for other shards. It is counted apart, so that neither can starve the other.
+    bus_work: u64,
+}
+
+impl Produces {
+    /// Appends the batches of a client's request. Returns how many bytes were decompressed.
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &Request<'_>,
+        view: &RequestView<'_>,
+        landed: Option<Landed>,
+    ) -> usize {
+        let (landed, shared_body) = match landed {
+            Some(Landed::Records(records)) => (Some(records), None),
+            Some(Landed::Body(body)) => (None, Some(body)),
+            None => (None, None),
+        };
+        let pending = PendingProduce {
+            to: Producer::Client(request.reply_to()),
+            acks: acks_of(view.acks()).unwrap_or(Acks::Leader),
+            topics: SmallVec::with_capacity(view.topics().len()),
+            entries: SmallVec::new(),
+        };
+
+        let guard = cx.world.policy().guard(request);
+        let refused_first = refuse_transaction(&guard, view, landed.as_deref());
+        let transactional_id = view.transactional_id().map(Arc::from);
+        let on_behalf = match pending.acks {
+            Acks::None => ProduceFor::Nobody(request.conn),
+            acks => ProduceFor::Request(self.pending.next_key(), acks),
+        };
+        let mut plan = Plan {
+            body: request.body,
+            shared_body,
+            terms: Terms { landed, ..Terms::new(on_behalf, request.version, transactional_id) },
+            pending,
+            key: self.pending.next_key(),
+            is_admin: produce::may_write_internal(&guard, request.client_id),
+            refused_first: refused_first.is_some(),
+            refusal: refused_first.or_else(|| refuse_all(view)),
+            remote: ByShard::default(),
+        };
+        prefetch::for_request(cx, view, request.version);
+        for topic in view.topics() {
+            self.produce_topic(cx, request, &mut plan, &topic);
+        }
+        let Plan { pending, key, remote, mut terms, .. } = plan;
+        let timeout = Duration::from_millis(u64::try_from(view.timeout_ms()).unwrap_or(0));
+        self.park(cx, pending, key, timeout);
+        for (shard, parts) in remote.into_groups() {
+            let transactional_id = terms.transactional_id.clone();
+            let version = terms.version;
+            let forwarded = Forwarded { on_behalf, version, transactional_id, parts };
+            cx.post(shard, Message::Produce(forwarded));
+        }
+        self.verify(cx, &mut terms);
+        self.client_work += REQUEST_WORK - terms.allowance.work;
+        terms.allowance.inflated as usize
+    }
+
+    /// Appends dead letters to a partition that this broker leads, like a client's batch.
+    pub fn write_letters(&mut self, cx: &mut Context<'_>, letters: DeadLetters) {
+        let DeadLetters { sender, to, batch, .. } = letters;
+        let key = self.pending.next_key();
+        let acks = Acks::All;
+        let topics = SmallVec::new();
+        let entries = [Entry::waiting(to.index)].into();
+        let pending = PendingProduce { to: Producer::Share(sender), acks, topics, entries };
+        self.park(cx, pending, key, DEAD_LETTERS_TIMEOUT);
+        let owner = match cx.world.place(to) {
+            Some(Place::OtherShard(shard)) => shard,
+            _ => cx.world.shard,
+        };
+        let forwarded = Forwarded {
+            on_behalf: ProduceFor::Request(key, acks),
+            version: TOPIC_ID_VERSION,
+            transactional_id: None,
+            parts: vec![ProducePart { entry: 0, to, records: batch.into(), is_overtaking: false }],
+        };
+        cx.post(owner, Message::Produce(forwarded));
+    }
+
+    /// Whether a client's request with `bytes` of records may begin. This frees memory for it.
+    pub fn admits(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
+        self.client_work < TURN_WORK
+            && cx.account.has_room(Use::Bus, 0)
+            && self.has_memory_for(cx, bytes)
+    }
+
+    fn has_memory_for(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
+        let is_full = !cx.account.has_room(Use::Batches, 0)
+            && self.queues.backlog.exceeds(cx.account.limit(Use::Batches));
+        !is_full && cx.make_room_for_records(bytes)
+    }
+
+    /// Renews the work that a turn may do, and lets waiting batches go on.
+    pub fn renew_turn(&mut self, cx: &mut Context<'_>) {
+        self.client_work = 0;
+        self.bus_work = 0;
+        self.resume_queues(cx);
+    }
+
+    /// Lets the request wait, or answers it when nothing is left to wait for.
+    fn park(&mut self, cx: &mut Context<'_>, pending: PendingProduce, key: Key, timeout: Duration) {
+        let waiting = pending.entries.iter().filter(|entry| !entry.done).count();
+        if let (Acks::None, Producer::Client(ReplyTo { conn, sequence, .. })) =
+            (pending.acks, pending.to)
+        {
+            match pending.entries.iter().find(|entry| !entry.error.is_none()) {
+                Some(entry) => fail_unacked(cx, conn, entry.error),
+                None => cx.outbox.to_clients.push_back((conn, ToClient::Reply(sequence, None))),
+            }
+        } else if waiting == 0 {
+            reply(cx, &pending);
+        } else {
+            let inserted = self.pending.insert(pending);
+            assert!(inserted == key, "nothing was parked while the request was taken apart");
+            self.pending.add_parts(key, waiting);
+            self.pending.set_deadline(key, cx.core.now() + timeout);
+        }
+    }
+
+    /// Whether no request of this shard's clients waits, and no batch for its partitions.
+    pub fn is_empty(&self) -> bool {
+        self.pending.is_empty() && self.queues.is_empty()
+    }
+
+    fn produce_topic(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &Request<'_>,
+        plan: &mut Plan<'_>,
+        view: &TopicView<'_>,
+    ) {
+        let by_id = plan.terms.version >= TOPIC_ID_VERSION;
+        let topic = topic_of(cx, view, plan.terms.version).cloned();
+        let name = match &topic {
+            Some(topic) => Arc::clone(&topic.name),
+            None => Arc::new(TopicName { name: view.name.into(), id: view.topic_id }),
+        };
+        let to = |index| TopicPartition { topic: name.id, index };
+        let mut refusal = plan.refusal.clone();
+        if refusal.is_none() && !plan.is_admin && names::is_internal(&name.name) {
+            let why = "Clients may not write to this topic.";
+            refusal = Some((ErrorCode::InvalidTopicException, why).into());
+        }
+        plan.pending.topics.push((Arc::clone(&name), view.partitions().len()));
+        plan.pending.entries.reserve(view.partitions().len());
+        // An unknown id has no name to judge, and is unknown for every client.
+        if !plan.refused_first
+            && (topic.is_some() || !by_id)
+            && let Err(code) = cx
+                .world
+                .policy()
+                .guard(request)
+                .check(Operation::Write, Resource::topic(&name.name))
+        {
+            let refused = view.partitions().map(|it| Entry::refused(it.index, code));
+            return plan.pending.entries.extend(refused);
+        }
+        for partition in view.partitions() {
+            let index = partition.index;
+            let place = topic.as_ref().and_then(|topic| topic.place(index));
+            let named = (view.name, view.topic_id, request.principal);
+            let records = plan.terms.records(partition.records).unwrap_or_default();
+            if place.is_none() {
+                self.unknown.refused(named, index, records, cx.core.steady_ms());
+            }
+            plan.terms.is_overtaking =
+                place.is_some() && self.unknown.is_overtaking(named, index, records);
+            // An unknown partition takes precedence over other errors.
+            let entry = match (place, &refusal) {
+                (_, Some(refusal)) if plan.refused_first => {
+                    Entry::refused_for(index, refusal.clone())
+                }
+                (None, _) if by_id && topic.is_none() => {
+                    Entry::refused(index, ErrorCode::UnknownTopicId)
+                }
+                (None, _) => Entry::refused(index, ErrorCode::UnknownTopicOrPartition),
+                (Some(_), Some(refusal)) => Entry::refused_for(index, refusal.clone()),
+                (Some(place), None) => {
+                    self.produce_partition(cx, plan, place, to(index), partition.records)
+                }
+            };
+            plan.pending.entries.push(entry);
+        }
+    }
+
+    /// Appends one partition's records, forwards them to the owning shard, or refuses them.
+    fn produce_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        plan: &mut Plan<'_>,
+        place: Place,
+        to: TopicPartition,
+        records: Option<&[u8]>,
+    ) -> Entry {
+        let entry = plan.pending.entries.len() as u32;
+        if let Place::OtherShard(shard) = place {
+            let records = Self::share_records(cx, plan, records);
+            let part = ProducePart { entry, to, records, is_overtaking: plan.terms.is_overtaking };
+            plan.remote.push(shard, part);
+        } else {
+            let offer = Offer::received(to, cx.world.shard, plan.key, entry);
+            if let Err(refusal) = self.append(cx, offer, Some(place), &mut plan.terms, records) {
+                count_refusal(cx, to);
+                return Entry::refused_for(to.index, refusal);
+            }
+        }
+        match plan.pending.acks {
+            Acks::None => Entry::done(to.index),
+            Acks::Leader | Acks::All => Entry::waiting(to.index),
+        }
+    }
+
+    /// One partition's records, for the shard that owns it.
+    fn share_records(cx: &mut Context<'_>, plan: &mut Plan<'_>, records: Option<&[u8]>) -> Bytes {
+        // An entry that is too short for a batch costs more than its share of the lent request.
+        let Some(records) = records.filter(|it| it.len() >= size_of::<ProducePart>()) else {
+            return crossing::copy(cx, plan.terms.records(records).unwrap_or_default());
+        };
+        if plan.shared_body.is_none() {
+            plan.shared_body = crossing::lend(cx, plan.body);
+        }
+        let start = records.as_ptr().addr() - plan.body.as_ptr().addr();
+        match &plan.shared_body {
+            Some(body) => body.slice(start..start + records.len()),
+            None => crossing::copy(cx, records),
+        }
+    }
+
+    /// Remembers the producer of refused records, so that its next batch cannot overtake them.
+    fn remember_refusal(&mut self, cx: &Context<'_>, to: TopicPartition, records: &[u8]) {
+        if let Ok(header) = BatchHeader::parse(records) {
+            self.early.refused(to, &header, cx.core.steady_ms());
+        }
+    }
+
+    /// Validates and appends one partition's records, now or after they have waited. Records whose
+    /// transaction needs verification are stored in `terms` instead.
+    fn append(
+        &mut self,
+        cx: &mut Context<'_>,
+        offer: Offer,
+        place: Option<Place>,
+        terms: &mut Terms,
+        records: Option<&[u8]>,
+    ) -> Result<(), ProduceError> {
+        let tried = match self.queues.reason(offer.to) {
+            Some(reason) => Err(Setback::Wait(reason)),
+            None => self.attempt(cx, offer, place, terms, records),
+        };
+        match tried {
+            Ok(()) => Ok(()),
+            Err(Setback::Refused(refusal)) => Err(refusal),
+            Err(Setback::Wait(reason)) => {
+                let landed = terms.landed.take();
+                let records = records.or(landed.as_deref()).unwrap_or_default();
+                self.hold(cx, offer, terms, records, reason)
+            }
+        }
+    }
+
+    /// Tries to append records that no earlier batch is ahead of.
+    fn attempt(
+        &mut self,
+        cx: &mut Context<'_>,
+        offer: Offer,
+        place: Option<Place>,
+        terms: &mut Terms,
+        records: Option<&[u8]>,
+    ) -> Result<(), Setback> {
+        let is_outdated = |slot| matches!(offer.stage, Stage::Verified(of, _) if of != slot);
+        let slot = match place {
+            Some(Place::Leader(slot)) if !is_outdated(slot) => slot,
+            Some(Place::Opening) if will_lead(cx, offer.to) => {
+                return Err(Setback::Wait(Wait::Log));
+            }
+            _ => {
+                // This node may be the leader by the time that the next batch arrives.
+                self.remember_refusal(cx, offer.to, terms.records(records).unwrap_or_default());
+                let code = match place {
+                    Some(Place::Failed) if cx.world.role(offer.to) == Role::Leader => {
+                        ErrorCode::KafkaStorageError
+                    }
+                    _ => ErrorCode::NotLeaderOrFollower,
+                };
+                return Err((code, "").into());
+            }
+        };
+        let work = terms.allowance.work;
+        let appended = self.check_and_append(cx, offer, slot, terms, records);
+        terms.allowance.settle(&self.codecs);
+        if terms.allowance.work != work || appended.is_err() {
+            // The log has the batch, so the decompression buffers can be released.
+            self.codecs.trim();
+        }
+        if let Err(Setback::Refused(refusal)) = &appended {
+            terms.problems_left -= refusal.records.len();
+        }
+        appended
+    }
+
+    fn check_and_append(
+        &mut self,
+        cx: &mut Context<'_>,
+        Offer { to: of, waiter, stage }: Offer,
+        slot: Key,
+        terms: &mut Terms,
+        records: Option<&[u8]>,
+    ) -> Result<(), Setback> {
+        let Terms { acks, version: produce_version, .. } = *terms;
+        let records = records.or(terms.landed.as_deref()).unwrap_or_default();
+        if let Some(reason) = passing_obstacle(cx, slot, stage, records.len()) {
+            return Err(Setback::Wait(reason));
+        }
+        let gone = (ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
+        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or(gone)?;
+        let now_ms = cx.core.wall_ms();
+        let context = terms.context(&hosted.partition.rules, now_ms);
+        let batch = match stage {
+            Stage::Received => {
+                let checked = terms.allowance.check(records, context, &mut self.codecs)?;
+                checked.ok_or(Setback::Wait(Wait::Check))?
+            }
+            Stage::Checked | Stage::Verified(..) => validate::checked_earlier(records, context),
+        };
+        let header = *batch.header();
+        let log_dir = &cx.shared.dirs.open[hosted.dir];
+        let state = &mut cx.disk.dirs[hosted.dir];
+        let obstacle = disk_obstacle(log_dir, &mut state.space, header.size());
+        if obstacle.is_some() && log_dir.space.is_full() {
+            let whom = format_args!("the producers of {}", hosted.partition.topic.name);
+            cx.counters.refusals.note(cx.core.steady_ms(), Lack::DiskSpace, Fault::Broker, &whom);
+        }
+        let early = &mut self.early;
+        let steady_ms = cx.core.steady_ms();
+        admit_in_order(early, hosted, &header, terms.is_overtaking, obstacle, steady_ms)?;
+        let partition = &mut hosted.partition;
+        let origin = origin_of(produce_version);
+        let claim = cx.world.claim(terms.transactional_id.as_deref().unwrap_or_default());
+        let memory = &mut PoolMemory(cx.core.pool());
+        let mut copied = header.size();
+        let appended = match stage {
+            _ if acks == Acks::All && partition.is_under_min_isr() => {
+                Err(ErrorCode::NotEnoughReplicas)
+            }
+            Stage::Verified(_, it) => {
+                partition.append_verified((it, origin), now_ms, memory, &batch)
+            }
+            _ if partition.needs_verification(&header, origin, claim) => {
+                let why = "Too many transactions are being verified.";
+                let guard = partition.begin_verification(&header, claim).map_err(|it| (it, why))?;
+                let producer = (header.producer_id, header.producer_epoch);
+                let records = slow::copy(&batch);
+                let memory =
+                    cx.account.charge(Use::Batches, records.len() + size_of::<Unverified>());
+                let batch = Unverified { slot, of, waiter, guard, producer, records, memory };
+                terms.unverified.push(batch);
+                return Ok(());
+            }
+            _ if lies_in_place(partition, now_ms, &batch, terms.landed.as_ref()) => partition
+                .append_landed(now_ms, &header, |before, head| {
+                    copied = before.len() + head.len();
+                    LogChunk::landed(terms.landed.take().expect("it lies there"), before, head)
+                }),
+            _ => partition.append(now_ms, memory, &batch),
+        };
+        let appended = appended.map_err(|error| {
+            if is_retried_by_producer(error) {
+                self.early.refused(hosted.of, &header, cx.core.steady_ms());
+            }
+            (error, "The log did not take the batch.")
+        })?;
+        let records = (appended.last_offset + 1 - appended.base_offset) as u64;
+        hosted.counts.appended(records, header.size());
+        cx.counters.traffic.messages_in += records;
+        cx.counters.traffic.bytes_in += header.size() as u64;
+        cx.counters.copied.to_log += copied as u64;
+        wait_for_acks(partition, acks, &appended, waiter);
+        cx.logs.touch(slot);
+        Ok(())
+    }
+
+    /// Handles records that another shard has forwarded for partitions of this shard.
+    pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
+        self.backlog.push_back((from, forwarded));
+        self.resume_backlog(cx);
+    }
+
+    /// Appends other shards' records as far as there is memory for them. At a stop, it passes all
+    /// of them on to their partitions.
+    pub fn resume_backlog(&mut self, cx: &mut Context<'_>) {
+        while let Some((from, forwarded)) = self.backlog.pop_front() {
+            let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
+            let must_wait = self.bus_work >= TURN_WORK || !self.has_memory_for(cx, bytes);
+            if must_wait && !cx.world.stopping {
+                return self.backlog.push_front((from, forwarded));
+            }
+            self.append_forwarded(cx, from, forwarded);
+        }
+    }
+
+    /// Whether records of other shards wait for memory or for the next turn, or a batch waits for
+    /// its partition.
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty() || self.queues.needs_polling()
+    }
+
+    fn append_forwarded(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
+        let Forwarded { on_behalf, version, transactional_id, parts } = forwarded;
+        let request = match on_behalf {
+            ProduceFor::Request(request, _) => request,
+            ProduceFor::Nobody(_) => Key::default(),
+        };
+        let mut terms = Terms::new(on_behalf, version, transactional_id);
+        let mut has_refused = false;
+        prefetch::for_parts(cx, &parts);
+        for ProducePart { entry, to, records, is_overtaking } in parts {
+            terms.is_overtaking = is_overtaking;
+            let place = cx.world.place(to);
+            let offer = Offer::received(to, from, request, entry);
+            if let Err(refusal) = self.append(cx, offer, place, &mut terms, Some(&records)) {
+                // With acks=0, the first refusal closes the connection.
+                let is_told = std::mem::replace(&mut has_refused, true);
+                match on_behalf {
+                    ProduceFor::Nobody(_) if is_told => count_refusal(cx, to),
+                    _ => self.refuse_later(cx, on_behalf, offer, refusal),
+                }
+            }
+        }
+        self.verify(cx, &mut terms);
+        self.bus_work += REQUEST_WORK - terms.allowance.work;
+    }
+
+    /// The partition in `slot` has acknowledged a batch, or has failed with `error`.
+    pub fn acknowledged(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        waiter: Waiter,
+        error: ErrorCode,
+    ) {
+        let Waiter { shard, request, entry, base_offset, log_append_time, .. } = waiter;
+        let log_start = cx.logs.get(slot).map_or(-1, |it| it.partition.log.log_start_offset());
+        let result = if error.is_none() {
+            Produced { entry, error, refusal: None, base_offset, log_append_time, log_start }
+        } else {
+            Produced::failed(entry, error, None)
+        };
+        self.answer(cx, shard, request, result);
+    }
+
+    /// Gives a partition's result to the request that waits on `shard`.
+    fn answer(&mut self, cx: &mut Context<'_>, shard: usize, request: Key, result: Produced) {
+        if shard == cx.world.shard {
+            self.produced(cx, request, result)
+        } else {
+            cx.outbox.produced.push(shard, (request, result))
+        }
+    }
+
+    /// Records the result for a partition of a waiting request, and sends the response once all
+    /// partitions have one.
+    pub fn produced(&mut self, cx: &mut Context<'_>, request: Key, result: Produced) {
+        let Some(pending) = self.pending.get_mut(request) else { return };
+        let entry = &mut pending.entries[result.entry as usize];
+        assert!(!entry.done, "a partition is acknowledged once");
+        entry.done = true;
+        entry.error = result.error;
+        entry.refusal = result.refusal;
+        entry.base_offset = result.base_offset;
+        entry.log_append_time = result.log_append_time;
+        entry.log_start = result.log_start;
+        if self.pending.part_done(request) {
+            self.answer_produce(cx, request);
+        }
+    }
+
+    fn answer_produce(&mut self, cx: &mut Context<'_>, request: Key) {
+        let Some(pending) = self.pending.remove(request) else { return };
+        reply(cx, &pending);
+    }
+
+    /// The log in `slot` has failed: the retries of its unacknowledged batches must not be
+    /// overtaken.
+    pub fn log_failed(&mut self, cx: &Context<'_>, slot: Key) {
+        let Some(Hosted { of, partition, .. }) = cx.logs.get(slot) else { return };
+        let producers = partition.log.producers();
+        let now_ms = cx.core.steady_ms();
+        self.early.log_failed(*of, producers, partition.high_watermark(), now_ms);
+    }
+
+    /// Answers requests whose timeout has passed. Their unacknowledged records may still become
+    /// durable.
+    pub fn expire(&mut self, cx: &mut Context<'_>) {
+        if self.queues.has_self_made_wait(cx.core.now()) {
+            cx.shared.outcomes().excuse_producers(cx.core.now());
+        }
+        self.early.expire(cx.core.steady_ms());
+        self.unknown.expire(cx.core.steady_ms());
+        for key in self.pending.overdue(cx.core.now()) {
+            let Some(pending) = self.pending.get_mut(key) else { continue };
+            for entry in pending.entries.iter_mut().filter(|entry| !entry.done) {
+                entry.error = ErrorCode::RequestTimedOut;
+                entry.done = true;
+            }
+            self.answer_produce(cx, key);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Lets the records of a request reach the shards that own their partitions without a copy.
+//!
+//! The request stays where it was received, and each owner gets slices of it. The owner copies them
+//! into its log, and drops them in the same step, so it never caches another shard's memory.
+//!
+//! Invariant: memory counts against the receiving shard's budget for the bus until its last slice
+//! is dropped. That shard's producers wait while the budget is exceeded, so a slow owner cannot pin
+//! more.
+
+use bytes::Bytes;
+use ringlog_shard::buf::Landing;
+
+use crate::context::Context;
+use crate::memory::account::{Charge, Use};
+
+/// About what a copy and its entry in a message take, apart from the records.
+const COPY_OVERHEAD_BYTES: usize = 160;
+
+/// The part of a produce request that was received into pool memory.
+pub enum Landed {
+    /// The records of its only partition, whose log may adopt the memory.
+    Records(Landing),
+    /// Its whole body.
+    Body(Bytes),
+}
+
+/// Memory that the account counts for as long as it lives.
+struct Counted<T> {
+    memory: T,
+    _charge: Charge,
+}
+
+impl<T: AsRef<[u8]>> AsRef<[u8]> for Counted<T> {
+    fn as_ref(&self) -> &[u8] {
+        self.memory.as_ref()
+    }
+}
+
+impl Landed {
+    /// Makes the body of a request shareable that was received into pool memory.
+    pub fn body(cx: &Context<'_>, body: Landing) -> Landed {
+        let chunk = body.into_chunk(&[], &[]);
+        Landed::Body(count(cx, chunk.slice(0..chunk.len()), chunk.capacity()))
+    }
+}
+
+/// Makes received bytes shareable, if they lie in a receive buffer that can be lent.
+pub fn lend(cx: &mut Context<'_>, bytes: &[u8]) -> Option<Bytes> {
+    cx.core.lend(bytes).map(|lent| count(cx, lent, bytes.len()))
+}
+
+/// Makes a shareable copy of bytes that cannot be lent.
+pub fn copy(cx: &mut Context<'_>, bytes: &[u8]) -> Bytes {
+    cx.counters.copied.for_bus += bytes.len() as u64;
+    count(cx, Box::<[u8]>::from(bytes), bytes.len() + COPY_OVERHEAD_BYTES)
+}
+
+fn count(cx: &Context<'_>, memory: impl AsRef<[u8]> + Send + 'static, bytes: usize) -> Bytes {
+    Bytes::from_owner(Counted { memory, _charge: cx.account.charge(Use::Bus, bytes) })
+}

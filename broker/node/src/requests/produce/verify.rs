@@ -1,0 +1,233 @@
+//! Transaction verification: a transaction's first batch in a partition waits until the coordinator
+//! confirms that the partition was added (rules 33 and 34 of `wire/PROTOCOL.md`).
+//!
+//! Invariants: a producer's batches for one partition are appended in arrival order, because later
+//! batches wait for the same verification. [`crate::memory::congestion`] bounds the waiting batches.
+//! Every waiting batch is answered exactly once.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ringlog_coordinators::{Answer, txn};
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::replica::{Guard, Waiter};
+use ringlog_partition::slab::Key;
+use ringlog_partition::validate::ProduceError;
+use ringlog_storage::producer::Origin;
+use ringlog_wire::error::ErrorCode;
+
+use super::{Offer, Produces, Stage, Terms, count_refusal, fail_unacked, is_retried_by_producer};
+use crate::context::Context;
+use crate::memory::account::Charge;
+use crate::message::event::Verification;
+use crate::message::{CoordinatorCaller, Message, ProduceFor, Produced};
+
+/// The first Produce version whose transactions are of version 2 (KIP-890).
+const VERSION_2_FROM: i16 = 12;
+/// The first Produce version whose clients know TRANSACTION_ABORTABLE.
+const ABORTABLE_FROM: i16 = 11;
+
+/// A batch that waits for its transaction to be verified.
+#[derive(Debug)]
+pub struct Unverified {
+    pub slot: Key,
+    pub of: TopicPartition,
+    pub waiter: Waiter,
+    pub guard: Guard,
+    pub producer: (i64, i16),
+    /// The checked batch, as it will be stored.
+    pub records: Vec<u8>,
+    pub memory: Charge,
+}
+
+/// A verification in flight, and the batches that wait for its result.
+#[derive(Debug)]
+pub struct PendingVerification {
+    transactional_id: Arc<str>,
+    /// In ascending order.
+    asked: Vec<TopicPartition>,
+    waiting: Vec<(Unverified, Owner)>,
+}
+
+/// The request that a waiting batch belongs to.
+#[derive(Clone, Copy, Debug)]
+struct Owner {
+    on_behalf: ProduceFor,
+    version: i16,
+}
+
+/// The checks that apply to the batches of a Produce request of this version.
+pub fn origin_of(version: i16) -> Origin {
+    if version >= VERSION_2_FROM { Origin::ClientOfVersion2 } else { Origin::Client }
+}
+
+/// The error for a producer whose transaction was not verified. Clients from before KIP-890 know
+/// only a few codes. Among those, NOT_ENOUGH_REPLICAS makes them retry without refreshing metadata.
+fn refusal_of(code: ErrorCode, version: i16) -> ProduceError {
+    use ErrorCode::*;
+    match code {
+        NetworkException | CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator => {
+            (NotEnoughReplicas, "The transaction could not be verified yet.").into()
+        }
+        // Clients with transaction version 2 expect this error while the previous transaction ends.
+        ConcurrentTransactions if version < VERSION_2_FROM => {
+            (NotEnoughReplicas, "The previous transaction is still being completed.").into()
+        }
+        ProducerFenced => (InvalidProducerEpoch, "The producer is fenced.").into(),
+        TransactionAbortable if version < ABORTABLE_FROM => {
+            (InvalidTxnState, "The transaction must be aborted.").into()
+        }
+        InvalidTxnState => {
+            (InvalidTxnState, "The partition is not part of the transaction.").into()
+        }
+        code => (code, "The transaction was not verified.").into(),
+    }
+}
+
+impl Produces {
+    /// Asks the coordinator to verify a request's waiting batches. A batch joins a verification
+    /// that is already in flight for its partition, if there is one.
+    pub(super) fn verify(&mut self, cx: &mut Context<'_>, terms: &mut Terms) {
+        let owner = Owner { on_behalf: terms.on_behalf, version: terms.version };
+        let Some(transactional_id) = terms.transactional_id.clone() else { return };
+        let key = Key::next_of(&mut self.verifications);
+        let mut asked = BTreeSet::new();
+        let mut waiting = Vec::new();
+        let mut producer = None;
+        for batch in terms.unverified.drain(..) {
+            self.queues.backlog.add(batch.of.topic, batch.memory.bytes());
+            let hosted = cx.logs.get(batch.slot);
+            let known = hosted.and_then(|it| it.partition.verifying(batch.producer, batch.guard));
+            if let Some(earlier) = known.filter(|other| *other != key)
+                && let Some(pending) = self.verifications.get_mut(earlier)
+                && pending.transactional_id == transactional_id
+            {
+                pending.waiting.push((batch, owner));
+                continue;
+            }
+            if let Some(hosted) = cx.logs.get_mut(batch.slot) {
+                hosted.partition.set_verifying(batch.producer, batch.guard, Some(key));
+            }
+            asked.insert(batch.of);
+            producer = Some(batch.producer);
+            waiting.push((batch, owner));
+        }
+        let Some(producer) = producer else { return };
+        let asked = Vec::from_iter(asked);
+        let named = |of: &TopicPartition| {
+            let topic = cx.world.topics.with_id(of.topic);
+            (topic.map_or_else(String::new, |topic| topic.name.name.to_string()), of.index)
+        };
+        let verification = Verification {
+            caller: CoordinatorCaller::Produce(key),
+            transactional_id: transactional_id.to_string(),
+            producer,
+            partitions: asked.iter().map(named).collect(),
+            add: owner.version >= VERSION_2_FROM,
+        };
+        let inserted =
+            self.verifications.insert(PendingVerification { transactional_id, asked, waiting });
+        assert!(inserted == key, "nothing else was asked meanwhile");
+        cx.verify_transaction(verification);
+    }
+
+    /// Handles the coordinator's result for each partition: appends or refuses the waiting batches.
+    pub fn transaction_verified(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        answer: Result<Answer, ErrorCode>,
+    ) {
+        let Some(pending) = self.verifications.remove(key) else { return };
+        let answers = match answer.map(Answer::into_transaction) {
+            Ok(txn::Response::Verify(codes)) => {
+                codes.into_iter().map(|(_, _, code)| code).collect()
+            }
+            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            Err(code) => vec![code; pending.asked.len()],
+        };
+        assert!(answers.len() == pending.asked.len(), "a code for each partition");
+        for (batch, owner) in pending.waiting {
+            self.queues.backlog.remove(batch.of.topic, batch.memory.bytes());
+            let place = pending.asked.binary_search(&batch.of);
+            let mut code = answers[place.expect("it was asked about")];
+            let (producer_id, epoch) = batch.producer;
+            if code.is_none() && cx.must_settle_first(batch.slot, producer_id, epoch) {
+                code = ErrorCode::ConcurrentTransactions;
+            }
+            if let Some(hosted) = cx.logs.get_mut(batch.slot) {
+                hosted.partition.set_verifying(batch.producer, batch.guard, None);
+            }
+            let stage = Stage::Verified(batch.slot, batch.guard);
+            let offer = Offer { to: batch.of, waiter: batch.waiter, stage };
+            let appended = match code {
+                ErrorCode::None => {
+                    let id = Some(Arc::clone(&pending.transactional_id));
+                    let mut terms = Terms::new(owner.on_behalf, owner.version, id);
+                    let place = cx.world.place(batch.of);
+                    self.append(cx, offer, place, &mut terms, Some(&batch.records))
+                }
+                code => {
+                    let refusal = refusal_of(code, owner.version);
+                    // The log remembers the refused sequence too, but forgets it when it moves.
+                    if is_retried_by_producer(refusal.code) {
+                        self.remember_refusal(cx, batch.of, &batch.records);
+                    }
+                    Err(refusal)
+                }
+            };
+            if let Err(refusal) = appended {
+                self.refuse_later(cx, owner.on_behalf, offer, refusal);
+            }
+        }
+    }
+
+    /// Refuses a batch that has waited.
+    pub(super) fn refuse_later(
+        &mut self,
+        cx: &mut Context<'_>,
+        on_behalf: ProduceFor,
+        offer: Offer,
+        refusal: ProduceError,
+    ) {
+        count_refusal(cx, offer.to);
+        let Waiter { shard, entry, .. } = offer.waiter;
+        let error = refusal.code;
+        let is_here = shard == cx.world.shard;
+        match on_behalf {
+            ProduceFor::Request(request, _) => {
+                let result = Produced::failed(entry, error, Some(Box::new(refusal)));
+                self.answer(cx, shard, request, result);
+            }
+            ProduceFor::Nobody(conn) if is_here => fail_unacked(cx, conn, error),
+            ProduceFor::Nobody(conn) => cx.post(shard, Message::UnackedFailed { conn, error }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rule_33_what_a_coordinator_says_is_told_in_words_that_clients_know() {
+        use ErrorCode::*;
+        let cases = [
+            (InvalidTxnState, 11, InvalidTxnState),
+            (ConcurrentTransactions, 11, NotEnoughReplicas),
+            (ConcurrentTransactions, 12, ConcurrentTransactions),
+            (NetworkException, 12, NotEnoughReplicas),
+            (CoordinatorLoadInProgress, 9, NotEnoughReplicas),
+            (CoordinatorNotAvailable, 9, NotEnoughReplicas),
+            (NotCoordinator, 9, NotEnoughReplicas),
+            (ProducerFenced, 12, InvalidProducerEpoch),
+            (InvalidProducerEpoch, 12, InvalidProducerEpoch),
+            (TransactionAbortable, 10, InvalidTxnState),
+            (TransactionAbortable, 11, TransactionAbortable),
+            (InvalidProducerIdMapping, 12, InvalidProducerIdMapping),
+        ];
+        for (code, version, told) in cases {
+            assert_eq!(refusal_of(code, version).code, told, "{code} to v{version}");
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Holds a partition's batches while a passing condition keeps them from its log; see [`Wait`].
+//!
+//! Invariants: a producer's batches are appended in arrival order, because new ones join their
+//! partition's queue for as long as it has one. Each batch is answered exactly once. The partitions
+//! take turns, also at the helper thread. [`crate::memory::congestion`] bounds the memory.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use ringlog_metadata::TopicPartition;
+use ringlog_metrics::outcomes::LATE;
+use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::waits;
+use ringlog_metrics::waits::{Wait, Waiting};
+use ringlog_partition::topics::Place;
+use ringlog_partition::validate;
+use ringlog_partition::validate::{BatchContext, ProduceError};
+use ringlog_wire::Uuid;
+use ringlog_wire::batch::Codecs;
+use ringlog_wire::error::ErrorCode;
+
+use super::slow::{self, TURN_WORK};
+use super::{Offer, Produces, Setback, Stage, Terms};
+use crate::context::Context;
+use crate::memory::account::{Charge, Use};
+use crate::memory::congestion::Backlog;
+use crate::message::{CheckedBatch, Completion};
+
+/// The most checks of all shards at a time. The other unordered helpers stay free for the logs.
+const CHECKS_MAX: usize = 8;
+/// The most partitions that are tried again in one turn.
+const PARTITIONS_PER_TURN: usize = 128;
+/// A partition that takes no batch for this long refuses all that wait. This is twice the time
+/// after which producers give up on a request by default.
+const STANDSTILL_MAX: Duration = Duration::from_secs(60);
+
+/// A batch that waits.
+struct Held {
+    offer: Offer,
+    records: Bytes,
+    terms: Terms,
+    since: Instant,
+    memory: Charge,
+}
+
+/// The batches that wait for one partition.
+struct Queue {
+    /// What the first batch waits for.
+    reason: Wait,
+    /// When the queue began, or when a batch last left it.
+    moved_at: Instant,
+    /// The batches that have already waited for their transaction. They are older than their
+    /// producers' other batches, so they go first.
+    verified: VecDeque<Held>,
+    others: VecDeque<Held>,
+}
+
+impl Queue {
+    fn line_of(&mut self, stage: Stage) -> &mut VecDeque<Held> {
+        match stage {
+            Stage::Verified(..) => &mut self.verified,
+            Stage::Received | Stage::Checked => &mut self.others,
+        }
+    }
+
+    fn pop(&mut self) -> Option<Held> {
+        self.verified.pop_front().or_else(|| self.others.pop_front())
+    }
+}
+
+/// The waiting batches of one shard. Each queue is in `blocked`, in `unchecked` or at the helper.
+#[derive(Default)]
+pub struct Queues {
+    by_partition: BTreeMap<TopicPartition, Queue>,
+    /// The partitions that are tried again and again.
+    blocked: VecDeque<TopicPartition>,
+    /// The partitions whose first batch waits for the helper.
+    unchecked: VecDeque<TopicPartition>,
+    is_checking: bool,
+    /// The bytes in the queues, and those that wait for their transaction.
+    pub backlog: Backlog,
+    /// The topics that this shard has declared congested.
+    congested: BTreeSet<Uuid>,
+}
+
+impl Queues {
+    /// What the batches of a partition wait for, if any do.
+    #[inline]
+    pub fn reason(&self, of: TopicPartition) -> Option<Wait> {
+        self.by_partition.get(&of).map(|queue| queue.reason)
+    }
+
+    /// Whether no batch waits.
+    pub fn is_empty(&self) -> bool {
+        self.by_partition.is_empty()
+    }
+
+    /// Whether something waits that sends no signal when it can go on.
+    pub fn needs_polling(&self) -> bool {
+        !self.blocked.is_empty() || self.needs_helper() || !self.congested.is_empty()
+    }
+
+    /// Whether some batches wait only because their producers ask for so much work.
+    pub fn has_self_made_wait(&self, now: Instant) -> bool {
+        let mut queues = self.by_partition.values();
+        self.is_checking || queues.any(|it| it.reason == Wait::Roll && now < it.moved_at + LATE)
+    }
+
+    fn needs_helper(&self) -> bool {
+        !self.is_checking && !self.unchecked.is_empty()
+    }
+
+    fn insert(&mut self, of: TopicPartition, queue: Queue) {
+        let turns =
+            if queue.reason == Wait::Check { &mut self.unchecked } else { &mut self.blocked };
+        turns.push_back(of);
+        self.by_partition.insert(of, queue);
+    }
+
+    /// Gives the next batch to a helper, if one is free.
+    fn start_check(&mut self, cx: &mut Context<'_>) {
+        let Some(&of) = self.unchecked.front().filter(|_| !self.is_checking) else { return };
+        let hosted = match cx.world.place(of) {
+            Some(Place::Leader(slot)) => cx.logs.get(slot),
+            _ => None,
+        };
+        let Some(rules) = hosted.map(|it| it.partition.rules) else {
+            return self.blocked.extend(self.unchecked.pop_front());
+        };
+        let take = |checks| (checks < CHECKS_MAX).then_some(checks + 1);
+        if cx.shared.pressure.checks.fetch_update(Relaxed, Relaxed, take).is_err() {
+            return;
+        }
+        self.is_checking = true;
+        self.unchecked.pop_front();
+        let first = &mut self.by_partition.get_mut(&of).expect("it has a queue").others[0];
+        let records = first.records.clone();
+        let now_ms = cx.core.wall_ms();
+        let Terms { version: produce_version, problems_left: problems_max, .. } = first.terms;
+        let allowed = first.terms.allowance.inflatable().get();
+        cx.spawn_unordered(move || {
+            let context = BatchContext { rules: &rules, produce_version, now_ms, problems_max };
+            let mut codecs = Codecs::new();
+            codecs.allow(allowed);
+            let checked = validate::check(Some(&records), context, &mut codecs);
+            let stored = checked.map(|batch| slow::copy(&batch));
+            Completion::BatchChecked(CheckedBatch { of, stored, inflated: allowed - codecs.left() })
+        });
+    }
+}
+
+fn name_of(cx: &Context<'_>, of: TopicPartition) -> String {
+    match cx.world.topics.with_id(of.topic) {
+        Some(topic) => format!("the partition {}-{}", topic.name.name, of.index),
+        None => "a deleted partition".into(),
+    }
+}
+
+impl Produces {
+    /// Puts a batch into its partition's queue.
+    ///
+    /// # Errors
+    /// The records are no batch, or the slow batches of their topic have used up its share. Clients
+    /// choose how slow their batches are, so with all the memory they could hold up everybody.
+    #[cold]
+    pub(super) fn hold(
+        &mut self,
+        cx: &mut Context<'_>,
+        offer: Offer,
+        terms: &mut Terms,
+        records: &[u8],
+        reason: Wait,
+    ) -> Result<(), ProduceError> {
+        let of = offer.to;
+        if matches!(offer.stage, Stage::Received) {
+            validate::only_batch(records, terms.version)?;
+        }
+        let bytes = records.len() + 2 * size_of::<Held>();
+        let limit = cx.account.limit(Use::Batches);
+        if reason == Wait::Check && !self.queues.backlog.has_share_for(of.topic, bytes, limit) {
+            self.remember_refusal(cx, of, records);
+            cx.refused(Lack::BatchMemory, Fault::Client, &name_of(cx, of));
+            let why = "Too many batches are waiting to be decompressed or compressed.";
+            return Err((ErrorCode::RequestTimedOut, why).into());
+        }
+        let since = cx.core.now();
+        if self.queues.reason(of).is_none() {
+            let queue = Queue { reason, moved_at: since, verified: [].into(), others: [].into() };
+            self.queues.insert(of, queue);
+        }
+        let memory = cx.account.charge(Use::Batches, bytes);
+        self.queues.backlog.add(of.topic, memory.bytes());
+        let records = Bytes::copy_from_slice(records);
+        let held = Held { offer, records, terms: terms.for_later(), since, memory };
+        let queue = self.queues.by_partition.get_mut(&of).expect("it has a queue now");
+        queue.line_of(offer.stage).push_back(held);
+        Ok(())
+    }
+
+    /// Once a turn: appends the batches that can go on, and gives a slow one to a helper.
+    pub(super) fn resume_queues(&mut self, cx: &mut Context<'_>) {
+        let mut work = TURN_WORK;
+        for _ in 0..self.queues.blocked.len().min(PARTITIONS_PER_TURN) {
+            if work > 0
+                && let Some(of) = self.queues.blocked.pop_front()
+            {
+                self.resume_queue(cx, of, &mut work);
+            }
+        }
+        self.queues.start_check(cx);
+        self.publish_congestion(cx);
+    }
+
+    /// Tells all shards which topics are congested on this one.
+    pub fn publish_congestion(&mut self, cx: &Context<'_>) {
+        if cx.account.used(Use::Batches) == 0 && self.queues.congested.is_empty() {
+            return;
+        }
+        let congested = self.queues.backlog.congested(cx.account.limit(Use::Batches));
+        if congested != self.queues.congested {
+            cx.shared.pressure.congestion.set(cx.world.shard, congested.clone());
+            self.queues.congested = congested;
+        }
+    }
+
+    /// Appends a partition's batches until one has to wait, or the turn's `work` is spent.
+    fn resume_queue(&mut self, cx: &mut Context<'_>, of: TopicPartition, work: &mut u64) {
+        let mut queue = self.queues.by_partition.remove(&of).expect("a listed partition waits");
+        let place = cx.world.place(of);
+        while let Some(mut held) = queue.pop() {
+            if *work == 0 {
+                queue.line_of(held.offer.stage).push_front(held);
+                self.queues.by_partition.insert(of, queue);
+                return self.queues.blocked.push_back(of);
+            }
+            held.terms.allowance.work = *work;
+            let tried = self.attempt(cx, held.offer, place, &mut held.terms, Some(&held.records));
+            *work = held.terms.allowance.work;
+            let result = match tried {
+                Ok(()) => Ok(()),
+                Err(Setback::Refused(refusal)) => Err(refusal),
+                Err(Setback::Wait(reason)) => {
+                    queue.reason = reason;
+                    queue.line_of(held.offer.stage).push_front(held);
+                    return if cx.core.now() < queue.moved_at + STANDSTILL_MAX {
+                        self.queues.insert(of, queue)
+                    } else {
+                        self.give_up(cx, of, queue)
+                    };
+                }
+            };
+            *work = work.saturating_sub(held.memory.bytes() as u64);
+            queue.moved_at = cx.core.now();
+            self.finish(cx, held, result);
+        }
+    }
+
+    /// Refuses all batches of a queue together, so that none of them overtakes another.
+    fn give_up(&mut self, cx: &mut Context<'_>, of: TopicPartition, mut queue: Queue) {
+        cx.refused(Lack::DiskTime, Fault::Broker, &name_of(cx, of));
+        while let Some(held) = queue.pop() {
+            self.remember_refusal(cx, of, &held.records);
+            self.finish(cx, held, Err((ErrorCode::RequestTimedOut, queue.reason.advice()).into()));
+        }
+    }
+
+    fn finish(&mut self, cx: &mut Context<'_>, mut held: Held, result: Result<(), ProduceError>) {
+        self.queues.backlog.remove(held.offer.to.topic, held.memory.bytes());
+        self.verify(cx, &mut held.terms);
+        if let Err(refusal) = result {
+            self.refuse_later(cx, held.terms.on_behalf, held.offer, refusal);
+        }
+    }
+
+    /// Takes a helper's verdict on a batch. Its queue goes on at the end of the turn.
+    pub fn batch_checked(&mut self, cx: &mut Context<'_>, checked: CheckedBatch) {
+        let CheckedBatch { of, stored, inflated } = checked;
+        cx.shared.pressure.checks.fetch_sub(1, Relaxed);
+        self.queues.is_checking = false;
+        self.queues.blocked.push_front(of);
+        let queue = self.queues.by_partition.get_mut(&of).expect("the batch has waited");
+        queue.moved_at = cx.core.now();
+        let mut held = queue.others.pop_front().expect("the batch has waited");
+        held.terms.allowance.count(inflated);
+        match stored {
+            Ok(stored) => {
+                held.records = stored.into();
+                held.offer.stage = Stage::Checked;
+                queue.others.push_front(held);
+            }
+            Err(refusal) => self.finish(cx, held, Err(refusal)),
+        }
+    }
+
+    /// What the partitions' batches wait for.
+    pub fn waits(&self, cx: &Context<'_>) -> Vec<Waiting> {
+        let mut list = Vec::new();
+        for (of, queue) in &self.queues.by_partition {
+            if let Some(first) = queue.verified.front().or(queue.others.front()) {
+                let waited = cx.core.now() - first.since;
+                waits::tally(&mut list, queue.reason, waited, || name_of(cx, *of));
+            }
+        }
+        list
+    }
+}

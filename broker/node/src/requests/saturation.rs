@@ -1,0 +1,62 @@
+//! Notices when this shard is saturated while another one idles, and finds its busiest partitions.
+//! Partitions do not move between shards, so only the operator can help.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use ringlog_dirs::blocking::partition_dir;
+use ringlog_partition::slab::Key;
+use ringlog_shard::ShardId;
+
+use crate::context::Context;
+
+/// A shard counts as saturated from this share of busy time on, in percent.
+const SATURATED_PERCENT: u32 = 90;
+/// A shard counts as idle below this share of busy time, in percent.
+const IDLE_PERCENT: u32 = 50;
+/// The imbalance is reported when it has lasted this many ticks.
+const TICKS_MIN: u32 = 5;
+/// How many partitions are named.
+const PARTITIONS_NAMED: usize = 3;
+
+/// Whether a shard has too little time left to take further partitions.
+pub fn is_saturated(cx: &Context<'_>, shard: usize) -> bool {
+    cx.core.busy_percent(ShardId(shard as u16)) >= SATURATED_PERCENT
+}
+
+/// The imbalance of one shard. It costs nothing while there is none.
+#[derive(Default)]
+pub struct Saturation {
+    ticks: u32,
+    /// The end offset of each log at the last tick.
+    ends: BTreeMap<Key, i64>,
+    busiest: Vec<(String, i64)>,
+}
+
+impl Saturation {
+    /// Once a second.
+    pub fn tick(&mut self, cx: &Context<'_>) {
+        let is_idle = |shard| cx.core.busy_percent(ShardId(shard as u16)) < IDLE_PERCENT;
+        if !is_saturated(cx, cx.world.shard) || !(0..cx.core.shards()).any(is_idle) {
+            *self = Saturation::default();
+            return;
+        }
+        let end = |slot| Some((slot, cx.logs.get(slot)?.partition.log.end_offset()));
+        let before = std::mem::replace(&mut self.ends, cx.logs.keys().filter_map(end).collect());
+        let growth = |(slot, end): (&Key, &i64)| Some((*slot, end - before.get(slot)?));
+        let mut grown: Vec<_> = self.ends.iter().filter_map(growth).filter(|it| it.1 > 0).collect();
+        grown.sort_by_key(|(_, records)| Reverse(*records));
+        let named = |(slot, records)| {
+            let partition = &cx.logs.get(slot)?.partition;
+            Some((partition_dir(&partition.topic.name, partition.index), records))
+        };
+        self.busiest = grown.into_iter().take(PARTITIONS_NAMED).filter_map(named).collect();
+        self.ticks += 1;
+    }
+
+    /// The partitions that got the most records in the last second, with those numbers. It is
+    /// `None` unless the imbalance has lasted for a while.
+    pub fn busiest_partitions(&self) -> Option<Vec<(String, i64)>> {
+        (self.ticks >= TICKS_MIN).then(|| self.busiest.clone())
+    }
+}

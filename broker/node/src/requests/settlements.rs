@@ -1,0 +1,373 @@
+//! Watches the open transactions of the partitions that this shard leads, and asks the coordinators
+//! about them by the rules of [`ringlog_coordinators::txn::settle`].
+//!
+//! A transaction is asked about when it has been open for a while. That happens at once if a new
+//! leader inherits it, if it is in the way of its producer, or if an operator wants to end it.
+//!
+//! Invariant: a shard has one round of questions in flight, and ignores answers to earlier rounds.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use ringlog_coordinators::txn::settle::{Case, Finding};
+use ringlog_coordinators::{Answer, CoordinatorRequest, transaction_config, txn};
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
+use ringlog_partition::replica::{Acks, Advanced, Partition, Waiter, WaitsFor};
+use ringlog_partition::slab::Key;
+use ringlog_storage::transaction::Marker;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::list_transactions::{QUESTIONS_MAX, Question};
+
+use super::PARTS_WAIT_MAX;
+use crate::context::Context;
+use crate::coordinators::Coordinators;
+use crate::memory::pool::{LogMemory, PoolMemory};
+use crate::message::event::{Event, Inquiry};
+use crate::message::{Answered, CoordinatorCaller, Message};
+
+/// The milliseconds between two looks at all logs.
+const LOOK_INTERVAL_MS: i64 = 5000;
+/// For how many milliseconds `/health` mentions a settled transaction.
+const MENTION_MS: i64 = 600_000;
+
+/// An entry of a request that waits for a marker.
+#[derive(Clone, Copy)]
+pub struct MarkerCaller {
+    pub call_key: Key,
+    pub entry: u32,
+    /// Whether it asks for a commit.
+    pub committed: bool,
+}
+
+impl MarkerCaller {
+    fn refuse(self, cx: &mut Context<'_>, code: ErrorCode) {
+        let answers = vec![Answered { entry: self.entry, result: Err(code) }];
+        cx.post(cx.world.shard, Message::Answers { request: self.call_key, answers });
+    }
+}
+
+/// Appends a marker. The `callers` are answered once it is replicated.
+pub fn append_marker(
+    cx: &mut Context<'_>,
+    coordinators: &mut Coordinators,
+    slot: Key,
+    marker: &Marker,
+    version: i8,
+    callers: &[MarkerCaller],
+) -> Result<(), ErrorCode> {
+    cx.make_room_for_records(0);
+    let now_ms = cx.core.wall_ms();
+    let partition = &mut cx.logs.get_mut(slot).ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+    let memory = &mut PoolMemory(cx.core.pool());
+    let mut advanced = Advanced::default();
+    let appended = partition.append_marker(now_ms, memory, marker, version, &mut advanced)?;
+    for caller in callers {
+        let waiter = Waiter {
+            what: WaitsFor::Marker,
+            shard: cx.world.shard,
+            request: caller.call_key,
+            entry: caller.entry,
+            base_offset: appended.base_offset,
+            log_append_time: -1,
+        };
+        partition.wait(Acks::All, appended.last_offset + 1, waiter);
+    }
+    // A group coordinator learns of a marker in its log before it can append anything else.
+    for (marker, _) in &advanced.ended {
+        coordinators.marker_appended(cx, slot, marker);
+    }
+    cx.logs.touch(slot);
+    Ok(())
+}
+
+/// The partition in `slot`, if this shard leads it.
+pub fn led<'a>(cx: &'a Context<'_>, slot: Key) -> Option<&'a Partition<LogMemory>> {
+    let hosted = cx.logs.get(slot).filter(|it| !it.deleted)?;
+    hosted.partition.is_leader().then_some(&hosted.partition)
+}
+
+/// A producer in a log.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Subject {
+    slot: Key,
+    producer_id: i64,
+}
+
+struct Watched {
+    case: Case,
+    leader_epoch: i32,
+    /// The operators' requests to end the transaction.
+    callers: Vec<MarkerCaller>,
+}
+
+impl Watched {
+    /// The transaction's partition, unless the transaction or the leadership has ended.
+    fn partition<'a>(&self, cx: &'a Context<'_>, slot: Key) -> Option<&'a Partition<LogMemory>> {
+        led(cx, slot).filter(|it| {
+            it.leader_epoch == self.leader_epoch && self.case.entry(it.log.producers()).is_some()
+        })
+    }
+
+    fn refuse(&mut self, cx: &mut Context<'_>, code: ErrorCode) {
+        for it in self.callers.drain(..) {
+            it.refuse(cx, code);
+        }
+    }
+}
+
+struct Round {
+    /// Each question's subject, and its greatest finding so far.
+    findings: Vec<(Subject, Finding)>,
+    outstanding: usize,
+    deadline: Instant,
+}
+
+/// The open transactions of one shard.
+#[derive(Default)]
+pub struct Settlements {
+    watched: BTreeMap<Subject, Watched>,
+    round: Option<Round>,
+    /// The number of the latest round.
+    rounds: u64,
+    /// Whether a question may be due.
+    has_work: bool,
+    next_look_ms: i64,
+    /// When a transaction was last settled, and in which partition.
+    last_settled: Option<(i64, String)>,
+}
+
+impl Settlements {
+    /// Call it once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
+        if let Some(round) = self.round.as_mut().filter(|it| it.deadline <= cx.core.now()) {
+            round.outstanding = 1;
+            self.answered(cx, coordinators, self.rounds, Err(ErrorCode::RequestTimedOut));
+        }
+        if self.next_look_ms <= cx.core.steady_ms() {
+            self.next_look_ms = cx.core.steady_ms() + LOOK_INTERVAL_MS;
+            let open = cx.logs.keys().flat_map(|slot| open_in(cx, slot));
+            for subject in Vec::from_iter(self.watched.keys().copied().chain(open)) {
+                self.watch(cx, subject);
+            }
+        }
+        self.has_work = !self.watched.is_empty();
+    }
+
+    /// Brings the knowledge of a subject up to date. Returns its open transaction, if it has one.
+    fn watch(&mut self, cx: &mut Context<'_>, subject: Subject) -> Option<&mut Watched> {
+        if self.watched.get(&subject).is_none_or(|it| it.partition(cx, subject.slot).is_none()) {
+            if let Some(mut ended) = self.watched.remove(&subject) {
+                let leads = led(cx, subject.slot).map(|it| it.leader_epoch);
+                if leads == Some(ended.leader_epoch) {
+                    ended.refuse(cx, ErrorCode::InvalidTxnState)
+                } else {
+                    ended.refuse(cx, ErrorCode::NotLeaderOrFollower)
+                }
+            }
+            let Partition { log, leader_epoch, .. } = led(cx, subject.slot)?;
+            let case = Case::open(cx.core.steady_ms(), log.producers(), subject.producer_id)?;
+            let new = Watched { case, leader_epoch: *leader_epoch, callers: Vec::new() };
+            self.watched.insert(subject, new);
+        }
+        self.watched.get_mut(&subject)
+    }
+
+    fn hasten(&mut self, cx: &mut Context<'_>, subject: Subject) -> Option<&mut Watched> {
+        self.has_work = true;
+        let watched = self.watch(cx, subject)?;
+        watched.case.due_ms = watched.case.due_ms.min(cx.core.steady_ms());
+        Some(watched)
+    }
+
+    /// Asks about the transactions that a new leader has found in its log.
+    pub fn elected(&mut self, cx: &mut Context<'_>, slot: Key) {
+        for subject in Vec::from_iter(open_in(cx, slot)) {
+            self.hasten(cx, subject);
+        }
+    }
+
+    /// Asks about a transaction that is in the way of its producer's later one.
+    pub fn superseded(&mut self, cx: &mut Context<'_>, slot: Key, producer_id: i64, epoch: i16) {
+        if led(cx, slot).is_some_and(|it| it.log.producers().is_open_before(producer_id, epoch))
+            && let Some(watched) = self.hasten(cx, Subject { slot, producer_id })
+        {
+            watched.case.is_superseded = true;
+        }
+    }
+
+    /// Takes an operator's request to end an open transaction. It succeeds only if the transaction
+    /// can be settled now, and with that outcome.
+    pub fn request(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        producer_id: i64,
+        caller: MarkerCaller,
+    ) -> Result<(), ErrorCode> {
+        let watched = self.hasten(cx, Subject { slot, producer_id });
+        watched.ok_or(ErrorCode::InvalidTxnState)?.callers.push(caller);
+        Ok(())
+    }
+
+    /// Whether [`Settlements::ask`] may have something to do.
+    pub fn has_work(&self) -> bool {
+        self.has_work && self.round.is_none()
+    }
+
+    /// Begins a round with the questions that have been due longest.
+    pub fn ask(&mut self, cx: &mut Context<'_>) {
+        if self.round.is_some() || !std::mem::take(&mut self.has_work) || cx.world.stopping {
+            return;
+        }
+        let all = self.watched.iter().map(|(subject, it)| (it.case.due_ms, *subject));
+        let mut due = Vec::from_iter(all.filter(|(due_ms, _)| *due_ms <= cx.core.steady_ms()));
+        due.sort_unstable();
+        let asked = due.into_iter().filter_map(|(_, subject)| {
+            let case = &mut self.watch(cx, subject)?.case;
+            let Partition { log, topic, index, .. } = led(cx, subject.slot)?;
+            Some(((subject, Finding::Unknown), case.ask(log.producers(), &topic.name, *index)?))
+        });
+        let (findings, questions): (Vec<_>, Vec<_>) = asked.take(QUESTIONS_MAX).unzip();
+        if !questions.is_empty() {
+            self.rounds += 1;
+            let outstanding = send(cx, CoordinatorCaller::Inquiry(self.rounds), &questions);
+            let deadline = cx.core.now() + PARTS_WAIT_MAX;
+            self.round = Some(Round { findings, outstanding, deadline });
+        }
+    }
+
+    /// Takes the answer of a coordinator of this broker, or of all coordinators of another one.
+    pub fn answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        number: u64,
+        answer: Result<Answer, ErrorCode>,
+    ) {
+        let Some(round) = self.round.as_mut().filter(|_| number == self.rounds) else { return };
+        for (at, (_, finding)) in round.findings.iter_mut().enumerate() {
+            *finding = Answer::finding(&answer, at).max(*finding);
+        }
+        round.outstanding -= 1;
+        if let Some(round) = self.round.take_if(|it| it.outstanding == 0) {
+            self.has_work = true;
+            for (subject, finding) in round.findings {
+                self.conclude(cx, coordinators, subject, finding);
+            }
+        }
+    }
+
+    fn conclude(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        subject: Subject,
+        mut finding: Finding,
+    ) {
+        let now_ms = cx.core.steady_ms();
+        let Some(watched) = self.watch(cx, subject) else { return };
+        let Some(partition) = led(cx, subject.slot) else { return };
+        if partition.is_under_min_isr() {
+            // This time must not count as waiting, because a coordinator's marker would be refused.
+            finding = finding.max(Finding::NoAnswer);
+        }
+        let config = transaction_config(&cx.shared.config.defaults);
+        let marker = watched.case.answered(now_ms, partition.log.producers(), finding, &config);
+        let Some(marker) = marker else {
+            return match finding {
+                _ if watched.case.due_ms <= now_ms => {}
+                Finding::NoAnswer => watched.refuse(cx, ErrorCode::CoordinatorNotAvailable),
+                _ => watched.refuse(cx, ErrorCode::ConcurrentTransactions),
+            };
+        };
+        let name = partition.log.dir().display().to_string();
+        let mistaken = watched.callers.extract_if(.., |it| it.committed != marker.committed);
+        for it in mistaken {
+            it.refuse(cx, ErrorCode::InvalidTxnState);
+        }
+        let callers = &watched.callers;
+        if let Err(code) = append_marker(cx, coordinators, subject.slot, &marker, 0, callers) {
+            return watched.refuse(cx, code);
+        }
+        let faults = &mut cx.counters.faults;
+        faults.transactions_settled += 1;
+        let outcome = if marker.committed {
+            "committed, as its coordinator had decided"
+        } else if finding == Finding::Aborted {
+            "aborted, as its coordinator had decided"
+        } else {
+            faults.transactions_forgotten += 1;
+            "aborted, because no coordinator knows its outcome"
+        };
+        tracing::warn!(
+            partition = name,
+            first_offset = watched.case.first_offset,
+            producer_id = subject.producer_id,
+            "settled a hanging transaction: it is {outcome}"
+        );
+        self.watched.remove(&subject);
+        self.last_settled = Some((now_ms, name));
+    }
+
+    /// Whether the producer has a hanging transaction in the log.
+    pub fn is_hanging(&self, cx: &Context<'_>, slot: Key, producer_id: i64) -> bool {
+        let watched = self.watched.get(&Subject { slot, producer_id });
+        watched.filter(|it| it.partition(cx, slot).is_some()).is_some_and(|it| {
+            it.case.is_hanging(cx.core.steady_ms(), &transaction_config(&cx.shared.config.defaults))
+        })
+    }
+
+    /// The partition and the first offset of each hanging transaction.
+    pub fn hanging(&self, cx: &Context<'_>) -> Vec<String> {
+        let all = self.watched.iter();
+        let hanging = all.filter(|(it, _)| self.is_hanging(cx, it.slot, it.producer_id));
+        let named = hanging.filter_map(|(subject, it)| {
+            let name = it.partition(cx, subject.slot)?.log.dir().display();
+            Some(format!("{name} at offset {}", it.case.first_offset))
+        });
+        named.collect()
+    }
+
+    /// A partition in which a transaction was settled recently.
+    pub fn recently_settled(&self, cx: &Context<'_>) -> Option<String> {
+        let (at_ms, partition) = self.last_settled.as_ref()?;
+        (cx.core.steady_ms() - at_ms < MENTION_MS).then(|| partition.clone())
+    }
+}
+
+fn open_in<'a>(cx: &'a Context<'_>, slot: Key) -> impl Iterator<Item = Subject> + use<'a> {
+    let open = led(cx, slot).into_iter().flat_map(|it| it.log.producers().open_transactions());
+    open.map(move |(_, producer_id)| Subject { slot, producer_id })
+}
+
+/// Sends the questions to all coordinators, and returns how many answers `caller` will get.
+fn send(cx: &mut Context<'_>, caller: CoordinatorCaller, questions: &[Question]) -> usize {
+    let Some(topic) = cx.world.image.topic_named(TRANSACTIONS_TOPIC).cloned() else {
+        // This broker's metadata may lag.
+        cx.post(
+            cx.world.shard,
+            Message::findings(caller, vec![Finding::Unproven; questions.len()]),
+        );
+        return 1;
+    };
+    let mut remote = BTreeMap::<i32, Vec<i32>>::new();
+    let mut count = 0;
+    for &index in topic.partitions.keys() {
+        let of = TopicPartition { topic: topic.id, index };
+        if let Some(broker) = cx.world.remote_leader(of) {
+            remote.entry(broker).or_default().push(index);
+            continue;
+        }
+        let questions = questions.to_vec();
+        let event = move |to| txn::Event::Inquire { to, questions };
+        cx.call_coordinator(caller, Ok(of), CoordinatorRequest::Transaction(Box::new(event)));
+        count += 1;
+    }
+    count += remote.len();
+    for (broker, coordinators) in remote {
+        let questions = questions.to_vec();
+        cx.emit(Event::SendInquiry(Inquiry { caller, broker, coordinators, questions }));
+    }
+    count
+}

@@ -1,0 +1,73 @@
+//! Answers the Kafka requests that ask what `/health` says. They work without the HTTP port.
+//!
+//! Invariant: all waiting requests share one survey, and its result is reused for [`CACHE_TIME`].
+//! So clients cannot flood the shards with requests for snapshots.
+
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Instant;
+
+use ringlog_metrics::snapshot::{CACHE_TIME, SNAPSHOT_TIMEOUT};
+use ringlog_metrics::status::Findings;
+use ringlog_metrics::{Detail, Query, Snapshot};
+
+use crate::clients::Clients;
+use crate::context::Context;
+use crate::message::ShardMessage;
+use crate::parts::Parts;
+use crate::service::snapshot::snapshot;
+
+/// A survey of all shards that is in progress.
+struct Survey {
+    answers: Receiver<Snapshot>,
+    snapshots: Vec<Snapshot>,
+    deadline: Instant,
+}
+
+impl Survey {
+    fn begin(cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) -> Survey {
+        let (to, answers) = channel();
+        let own = cx.world.shard;
+        for shard in (0..cx.shared.config.shards).filter(|shard| *shard != own) {
+            let query = Query::Snapshot { detail: Detail::Health, to: to.clone() };
+            cx.outbox.post_to_other(cx.core, shard, ShardMessage::Query(query));
+        }
+        let snapshots = vec![snapshot(cx, clients, parts, Detail::Health)];
+        Survey { answers, snapshots, deadline: cx.core.now() + SNAPSHOT_TIMEOUT }
+    }
+}
+
+/// One shard's view of the whole broker's health.
+#[derive(Default)]
+pub struct Diagnosis {
+    survey: Option<Survey>,
+    findings: Findings,
+    fresh_until: Option<Instant>,
+}
+
+impl Diagnosis {
+    /// Answers the waiting requests if it can. Nothing signals that a snapshot has arrived.
+    pub fn poll(&mut self, cx: &mut Context<'_>, clients: &mut Clients, parts: &mut Parts) {
+        if cx.outbox.undiagnosed.is_empty() {
+            return;
+        }
+        let now = cx.core.now();
+        if self.fresh_until.is_none_or(|until| now >= until) {
+            let shards = cx.shared.config.shards;
+            let mut survey =
+                self.survey.take().unwrap_or_else(|| Survey::begin(cx, clients, parts));
+            survey.snapshots.extend(survey.answers.try_iter());
+            if survey.snapshots.len() < shards && now < survey.deadline {
+                self.survey = Some(survey);
+                return;
+            }
+            survey.snapshots.sort_by_key(|it| it.shard);
+            let status = cx.shared.status.lock().clone();
+            self.findings = (cx.shared.diagnose)(shards, survey.snapshots, status);
+            self.fresh_until = Some(cx.core.read_clock() + CACHE_TIME);
+        }
+        for request in std::mem::take(&mut cx.outbox.undiagnosed) {
+            cx.respond(request, self.findings.clone());
+        }
+        clients.send_replies(cx);
+    }
+}

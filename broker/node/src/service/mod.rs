@@ -1,0 +1,259 @@
+//! Connects a shard's components to its loop, from the start to the shutdown.
+
+mod diagnosis;
+mod periodic;
+mod shutdown;
+mod snapshot;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use ringlog_cluster::membership::handle::Notice;
+use ringlog_config::ListenerId;
+use ringlog_metadata::{Image, TopicPartition};
+use ringlog_metrics::Query;
+use ringlog_partition::datadir::PartitionEnd;
+use ringlog_shard::buf::{Landing, ReadBuf};
+use ringlog_shard::fs::File;
+use ringlog_shard::{CloseReason, ConnId, Handle, Service, ShardConfig, ShardId, StartError};
+use ringlog_storage::journal;
+
+use self::periodic::{Components, When};
+use self::shutdown::Shutdown;
+use crate::clients::Clients;
+use crate::context::shared::Shared;
+use crate::context::{Common, Context, TICK, caches};
+use crate::coordinators::Coordinators;
+use crate::disk::pool_size::PoolSize;
+use crate::logs::lifecycle::{Lifecycle, OpenedLog};
+use crate::memory::account::Account;
+use crate::message::{ShardCore, ShardMessage};
+use crate::parts::publish::Publisher;
+use crate::parts::{DiskParts, Parts};
+use crate::replication::upkeep;
+use crate::service::diagnosis::Diagnosis;
+
+/// The logs and state that were loaded for a shard before it starts.
+#[derive(Default)]
+pub struct Startup {
+    /// The logs that the shard owns.
+    pub logs: Vec<OpenedLog>,
+    /// The shard's empty journals, each with its log directory.
+    pub journals: Vec<(usize, journal::Name, File)>,
+    /// The offsets in the checkpoint files. Only shard 0 gets them.
+    pub ends: Vec<(TopicPartition, PartitionEnd)>,
+}
+
+/// Starts the broker's shards, each with the entry of `startups` at its index.
+///
+/// # Errors
+/// If a listener cannot be bound, or a shard cannot make its ring or its memory.
+pub fn run_shards(
+    config: ShardConfig,
+    shared: Arc<Shared>,
+    image: Arc<Image>,
+    startups: Vec<Startup>,
+) -> Result<Handle<ShardMessage>, StartError> {
+    let startups: Vec<_> = startups.into_iter().map(Mutex::new).collect();
+    ringlog_shard::run(config, move |shard: ShardId| {
+        let startup = std::mem::take(&mut *startups[shard.index()].lock().expect("taken once"));
+        NodeShard::new(Arc::clone(&shared), shard.index(), Arc::clone(&image), startup)
+    })
+}
+
+/// One shard of the broker.
+struct NodeShard {
+    common: Common,
+    components: Components,
+    startup: Startup,
+    next_tick: Option<Instant>,
+}
+
+impl NodeShard {
+    /// Builds the shard with the number `shard`.
+    fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>, startup: Startup) -> NodeShard {
+        let coordinators = Coordinators::new(image.applied.offset);
+        let dirs = shared.dirs.open.len();
+        let disk = DiskParts::new(dirs);
+        let lifecycle = Lifecycle::new(dirs);
+        let account = Account::new(shared.config.memory_per_shard as usize);
+        let components = Components {
+            clients: Clients::default(),
+            parts: Parts { coordinators, disk, lifecycle, ..Parts::default() },
+            pool_size: PoolSize::new(&account),
+            diagnosis: Diagnosis::default(),
+            shutdown: Shutdown::default(),
+        };
+        let common = Common::new(shared, account, shard, image);
+        NodeShard { common, components, startup, next_tick: None }
+    }
+
+    /// Runs `step`, then delivers the events and replies that it has caused.
+    fn run(
+        &mut self,
+        core: &mut ShardCore,
+        step: impl FnOnce(&mut Context<'_>, &mut Clients, &mut Parts),
+    ) {
+        let cx = &mut self.common.context(core);
+        step(cx, &mut self.components.clients, &mut self.components.parts);
+        self.components.deliver(cx);
+    }
+}
+
+impl Service for NodeShard {
+    type Message = ShardMessage;
+
+    fn start(&mut self, core: &mut ShardCore) {
+        let Startup { logs, journals, ends } = std::mem::take(&mut self.startup);
+        self.run(core, |cx, clients, parts| {
+            clients.throttles.follow_metadata(cx);
+            caches::claim_granted_memory(cx);
+            cx.reserve_descriptors(logs.len());
+            parts.producers.round_ms = cx.core.steady_ms();
+            parts.retention.start(cx);
+            parts.tier.upkeep.poll(cx);
+            for (dir, name, file) in journals {
+                parts.disk.journals.open(cx, dir, name, file);
+            }
+            Publisher::start(cx);
+            for log in logs {
+                parts.lifecycle.adopt(cx, log);
+            }
+            if cx.world.shard == 0 {
+                parts.checkpoints.begin(cx, ends);
+            }
+            parts.deliver_events(cx);
+            parts.coordinators.continue_loads(cx);
+        });
+    }
+
+    fn accepted(
+        &mut self,
+        core: &mut ShardCore,
+        conn: ConnId,
+        listener: usize,
+        peer: SocketAddr,
+    ) -> bool {
+        let listener = ListenerId(u8::try_from(listener).expect("listeners are few"));
+        self.components.clients.accepted(&mut self.common.context(core), conn, listener, peer)
+    }
+
+    fn secured(&mut self, core: &mut ShardCore, conn: ConnId, subject: Option<&str>) {
+        self.components.clients.secured(&mut self.common.context(core), conn, subject);
+    }
+
+    fn received(&mut self, core: &mut ShardCore, conn: ConnId, bytes: &[u8]) {
+        self.run(core, |cx, clients, parts| {
+            if parts.peers.owns(conn) {
+                parts.peers.received(cx, conn, bytes);
+            } else if parts.replication.repairs.owns(conn) {
+                parts.replication.repairs.received(cx, bytes);
+            } else {
+                clients.received(cx, parts, conn, bytes);
+            }
+        });
+    }
+
+    fn landed(&mut self, core: &mut ShardCore, conn: ConnId, landing: Landing) {
+        self.run(core, |cx, clients, parts| {
+            if parts.peers.owns(conn) {
+                parts.peers.landed(cx, conn, landing)
+            } else {
+                clients.landed(cx, parts, conn, landing)
+            }
+        });
+    }
+
+    fn drained(&mut self, core: &mut ShardCore, conn: ConnId) {
+        self.run(core, |cx, clients, parts| clients.on_drained(cx, parts, conn));
+    }
+
+    fn closed(&mut self, core: &mut ShardCore, conn: ConnId, why: CloseReason) {
+        self.run(core, |cx, clients, parts| {
+            if parts.peers.owns(conn) {
+                return parts.peers.closed(cx, conn, why);
+            }
+            if parts.replication.repairs.owns(conn) {
+                return parts.replication.repairs.closed(cx.core.now(), why);
+            }
+            clients.closed(cx, conn, why);
+            parts.replication.links.disconnected(cx, conn);
+            parts.fetches.disconnected(cx, conn);
+            parts.shares.requests.disconnected(cx, conn);
+            parts.offsets.disconnected(conn);
+            parts.long_requests.forget(conn);
+        });
+    }
+
+    fn disk_done(
+        &mut self,
+        core: &mut ShardCore,
+        token: u64,
+        result: io::Result<u32>,
+        buffer: Option<ReadBuf>,
+    ) {
+        self.run(core, |cx, _, parts| parts.disk_done(cx, token, result, buffer));
+    }
+
+    fn message(&mut self, core: &mut ShardCore, from: ShardId, message: ShardMessage) {
+        self.run(core, |cx, clients, parts| match message {
+            ShardMessage::Part(message) => parts.message(cx, from.index(), message),
+            ShardMessage::Completed(completion) => parts.completed(cx, *completion),
+            ShardMessage::Cluster(notice) => apply_notice(cx, clients, parts, notice),
+            ShardMessage::Query(query) => answer_query(cx, clients, parts, query),
+        });
+    }
+
+    fn timer(&mut self, core: &mut ShardCore) {
+        let cx = &mut self.common.context(core);
+        self.components.run(cx, When::Timer);
+        self.components.deliver(cx);
+        if self.next_tick.take_if(|at| *at <= cx.core.now()).is_some() {
+            self.components.run(cx, When::Tick);
+            self.components.deliver(cx);
+        }
+    }
+
+    fn turn_end(&mut self, core: &mut ShardCore) {
+        let cx = &mut self.common.context(core);
+        self.components.run(cx, When::TurnEnd);
+        let next_tick = *self.next_tick.get_or_insert(cx.core.now() + TICK);
+        let wake_at = self.components.next_due(cx).map_or(next_tick, |due| due.min(next_tick));
+        cx.core.wake_at(Some(wake_at));
+    }
+}
+
+fn apply_notice(cx: &mut Context<'_>, clients: &mut Clients, parts: &mut Parts, notice: Notice) {
+    match notice {
+        Notice::Ready => clients.begin_serving(cx, parts),
+        Notice::Stop => Shutdown::begin(cx, clients, parts),
+        Notice::Delta(delta) => {
+            parts.apply_delta(cx, &delta);
+            clients.throttles.follow_metadata(cx);
+        }
+        Notice::Holds(holds) => Publisher::apply_holds(cx, holds),
+        Notice::ProducerIds(block) => {
+            parts.coordinators.producer_ids.refilled(cx, block);
+            parts.coordinators.resume_initialising(cx);
+        }
+        Notice::IsrChangeRefused(of, change) => upkeep::isr_change_refused(cx, of, &change),
+        Notice::Forwarded(key, envelope, result) => {
+            parts.forwarding_ended(cx, key, &envelope, result)
+        }
+    }
+}
+
+fn answer_query(cx: &mut Context<'_>, clients: &mut Clients, parts: &mut Parts, query: Query) {
+    // Sending fails if the thread that asked has given up waiting.
+    match query {
+        Query::Snapshot { detail, to } => {
+            let _ = to.send(snapshot::snapshot(cx, clients, parts, detail));
+        }
+        Query::Totals(to) => {
+            let _ = to.send(snapshot::totals(cx));
+        }
+        Query::Groups(query) => snapshot::answer_about_groups(cx, parts, *query),
+    }
+}

@@ -1,0 +1,272 @@
+//! The one list of the work that a shard does without being asked.
+//!
+//! A row says when its work runs. If the work cannot wait for the next request or tick, the row
+//! also says when it is due, and the shard sleeps no longer than that.
+
+use std::time::{Duration, Instant};
+
+use crate::clients::Clients;
+use crate::context::{Context, caches};
+use crate::disk::pool_size::{Levels, PoolSize};
+use crate::logs::checkpoints::Checkpoints;
+use crate::parts::Parts;
+use crate::replication::upkeep;
+use crate::service::diagnosis::Diagnosis;
+use crate::service::shutdown::Shutdown;
+use crate::tier::downloads;
+
+/// How often the shard polls for resources that send no signal when they become free: room on the
+/// bus, memory and file descriptors.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The rows run from top to bottom. Each finds out by itself whether it has anything to do.
+const WORK: &[Work] = &[
+    on_timer(|cx, shard| shard.parts.fetches.timer(cx))
+        .due(|_, shard| shard.parts.fetches.deadline()),
+    on_timer(|cx, shard| shard.parts.shares.timer(cx))
+        .due(|cx, shard| shard.parts.shares.deadline(cx)),
+    on_timer(|cx, shard| shard.parts.replication.pushing.timer(cx.core.now()))
+        .due(|_, shard| shard.parts.replication.pushing.deadline()),
+    on_timer(|cx, shard| shard.parts.coordinators.timer(cx))
+        .due(|cx, shard| shard.parts.coordinators.deadline(cx)),
+    on_timer(retry_share_state_calls)
+        .due(|_, shard| shard.parts.coordinator_calls.share_state.deadline()),
+    on_timer(|cx, shard| shard.parts.cleaner.resume(cx))
+        .due(|cx, shard| shard.parts.cleaner.deadline(cx)),
+    on_timer(|cx, shard| shard.parts.lifecycle.resume_moves(cx))
+        .due(|_, shard| shard.parts.lifecycle.moves_deadline()),
+    on_timer(|cx, shard| shard.clients.end_throttles(cx, &mut shard.parts))
+        .due(|_, shard| shard.clients.throttles.deadline()),
+    // Housekeeping, once a second.
+    each_tick(|cx, shard| shard.clients.observe(cx, &shard.parts)),
+    each_tick(|cx, shard| shard.clients.tick(cx)),
+    each_tick(|cx, shard| shard.parts.produces.expire(cx)),
+    each_tick(|cx, shard| shard.parts.produces.saturation.tick(cx)),
+    each_tick(|cx, shard| shard.parts.offsets.tick(cx)),
+    each_tick(|cx, shard| shard.parts.shares.partitions.tick(cx)),
+    each_tick(|_, shard| shard.parts.shares.post.tick()),
+    each_tick(|cx, shard| shard.parts.fetches.count_sessions(cx)),
+    each_tick(|cx, shard| shard.parts.partition_calls.tick(cx, &mut shard.parts.coordinators)),
+    each_tick(|cx, _| upkeep::tick(cx)),
+    each_tick(|cx, shard| shard.parts.replication.links.tick(cx)),
+    each_tick(|cx, shard| shard.parts.replication.repairs.tick(cx)),
+    each_tick(|cx, shard| {
+        for space in &mut shard.parts.disk.spaces {
+            space.tick(cx);
+        }
+    }),
+    each_tick(|cx, shard| shard.parts.disk.pulse.tick(cx)),
+    each_tick(|cx, shard| shard.parts.disk.usage.tick(cx)),
+    each_tick(|cx, shard| shard.parts.tier.upkeep.poll(cx)),
+    each_tick(|cx, shard| shard.parts.disk.writer.tick(cx)),
+    each_tick(|cx, shard| shard.parts.disk.journals.tick(cx)),
+    each_tick(|cx, shard| shard.parts.producers.tick(cx)),
+    each_tick(|cx, shard| Checkpoints::report(cx, shard.parts.lifecycle.take_unreported(cx))),
+    each_tick(|cx, shard| shard.parts.checkpoints.write(cx)),
+    each_tick(|cx, shard| shard.parts.coordinators.tick(cx)),
+    each_tick(|cx, shard| shard.parts.coordinators.producer_ids.tick(cx)),
+    each_tick(|cx, shard| shard.parts.coordinators.resume_initialising(cx)),
+    each_tick(|cx, shard| shard.parts.tier.backups.tick(cx, &shard.parts.coordinators)),
+    each_tick(|cx, shard| shard.parts.cleaner.tick(cx)),
+    each_tick(|cx, shard| shard.parts.tier.replicas.tick(cx)),
+    each_tick(|cx, _| downloads::tick(cx)),
+    each_tick(|cx, shard| shard.parts.lifecycle.tick(cx)),
+    each_tick(|cx, shard| shard.parts.lifecycle.outages.tick(cx)),
+    each_tick(|cx, _| caches::limit_indexes(cx)),
+    each_tick(|cx, _| cx.disk.read_cache.free_segments(|segment| cx.logs.is_retired(segment))),
+    each_tick(|_, shard| shard.parts.publisher.change_log.tick()),
+    each_tick(|cx, _| cx.lines.report()),
+    each_tick(|cx, _| cx.world.audit.tick()),
+    // The end of a turn begins with one step of each long task.
+    each_turn(|cx, shard| shard.clients.end_failed_logins(cx))
+        .due(|_, shard| shard.clients.login_deadline()),
+    each_turn(|cx, shard| shard.parts.coordinator_calls.resume(cx))
+        .due(|cx, shard| now_if(cx, shard.parts.coordinator_calls.has_paused())),
+    each_turn(|cx, shard| shard.parts.partition_calls.resume(cx, &mut shard.parts.coordinators))
+        .due(|cx, shard| now_if(cx, shard.parts.partition_calls.has_postponed())),
+    each_turn(|cx, shard| shard.parts.continue_long_request(cx))
+        .due(|cx, shard| now_if(cx, shard.parts.long_requests.has_work(cx))),
+    each_turn(|cx, shard| shard.clients.rotate(cx, &mut shard.parts))
+        .due(|cx, shard| now_if(cx, !cx.world.stopping && shard.clients.has_backlog())),
+    each_turn(continue_coordinators)
+        .due(|cx, shard| now_if(cx, !cx.world.stopping && shard.parts.coordinators.has_work())),
+    each_turn(|cx, shard| shard.parts.producers.step(cx)).due(|cx, shard| {
+        shard.parts.producers.deadline(cx.core.now()).filter(|_| !cx.world.stopping)
+    }),
+    each_turn(|cx, shard| shard.parts.retention.step(cx))
+        .due(|cx, shard| at_steady_ms(cx, shard.parts.retention.next_due_ms(cx)))
+        .until_shutdown(),
+    each_turn(|cx, shard| shard.parts.flushes.step(cx))
+        .due(|cx, shard| at_steady_ms(cx, shard.parts.flushes.next_due_ms()?))
+        .until_shutdown(),
+    each_turn(|cx, shard| shard.parts.tier.replicas.step(cx))
+        .due(|cx, shard| now_if(cx, shard.parts.tier.replicas.has_work()))
+        .until_shutdown(),
+    each_turn(|cx, shard| shard.parts.replication.repairs.poll(cx))
+        .due(|cx, shard| shard.parts.replication.repairs.deadline(cx.core.now())),
+    // The group commit writes what this turn has appended.
+    each_turn(|cx, shard| shard.parts.commit(cx)).due(|cx, shard| shard.parts.commit_deadline(cx)),
+    each_turn(|cx, shard| shard.clients.send_replies(cx)),
+    // The commit may have freed memory and descriptors. Those who waited for them go on, and a
+    // second commit writes their records.
+    each_turn(|cx, shard| shard.parts.disk.writer.open_waiting_segments(cx))
+        .due(|cx, shard| soon_if(cx, shard.parts.disk.writer.has_waiting_segments())),
+    each_turn(|cx, shard| shard.parts.produces.renew_turn(cx)),
+    each_turn(|cx, shard| shard.parts.produces.resume_backlog(cx))
+        .due(|cx, shard| soon_if(cx, shard.parts.produces.has_backlog())),
+    each_turn(resume_clients)
+        .due(|cx, shard| soon_if(cx, !cx.world.stopping && shard.clients.has_lines())),
+    each_turn(|cx, shard| shard.parts.commit(cx)),
+    each_turn(|cx, _| downloads::start(cx)).due(|cx, _| downloads::deadline(cx)),
+    each_turn(|cx, shard| shard.parts.peers.poll(cx))
+        .due(|cx, shard| shard.parts.peers.deadline(cx.core.now())),
+    each_turn(|cx, shard| shard.parts.producers.evict_producers(cx)),
+    each_turn(|cx, shard| {
+        for space in &mut shard.parts.disk.spaces {
+            space.poll(cx);
+        }
+    }),
+    // Replies and messages leave last.
+    each_turn(|cx, shard| shard.deliver(cx)),
+    each_turn(|cx, shard| shard.diagnosis.poll(cx, &mut shard.clients, &mut shard.parts))
+        .due(|cx, _| soon_if(cx, !cx.outbox.undiagnosed.is_empty())),
+    each_turn(|cx, shard| shard.clients.observer.end_turn(cx)),
+    each_turn(|cx, _| cx.outbox.flush(cx.core))
+        .due(|cx, _| soon_if(cx, cx.outbox.messages_held() > 0)),
+    each_turn(adjust_pool).due(|_, shard| shard.pool_size.deadline()),
+    each_turn(continue_shutdown),
+];
+
+fn retry_share_state_calls(cx: &mut Context<'_>, shard: &mut Components) {
+    let Parts { coordinator_calls, coordinators, .. } = &mut shard.parts;
+    coordinator_calls.share_state.timer(cx, |caller| coordinators.has_abandoned(caller));
+}
+
+fn continue_coordinators(cx: &mut Context<'_>, shard: &mut Components) {
+    shard.parts.coordinators.continue_loads(cx);
+    shard.parts.coordinators.continue_lists(cx);
+}
+
+fn resume_clients(cx: &mut Context<'_>, shard: &mut Components) {
+    shard.clients.resume_lines(cx, &mut shard.parts);
+    shard.clients.resume_inputs(cx, &mut shard.parts);
+    shard.clients.throttle_inputs(cx);
+}
+
+fn adjust_pool(cx: &mut Context<'_>, shard: &mut Components) {
+    let levels = Levels {
+        requests: shard.clients.input_held(cx),
+        responses: shard.clients.output_held(),
+        uploads: shard.parts.tier.replicas.upload_bytes(cx),
+    };
+    shard.pool_size.adjust(cx, levels);
+}
+
+fn continue_shutdown(cx: &mut Context<'_>, shard: &mut Components) {
+    if cx.world.stopping {
+        shard.shutdown.try_to_finish(cx, &shard.clients, &mut shard.parts);
+    }
+}
+
+/// All components of a shard.
+pub struct Components {
+    pub clients: Clients,
+    pub parts: Parts,
+    pub pool_size: PoolSize,
+    pub diagnosis: Diagnosis,
+    pub shutdown: Shutdown,
+}
+
+impl Components {
+    /// Delivers the events and replies that the components have queued.
+    pub fn deliver(&mut self, cx: &mut Context<'_>) {
+        self.parts.deliver_events(cx);
+        self.clients.send_replies(cx);
+    }
+
+    /// Runs the rows of [`WORK`] that belong to this occasion.
+    pub fn run(&mut self, cx: &mut Context<'_>, when: When) {
+        for work in WORK {
+            if work.when == when && work.is_active(cx) {
+                (work.run)(cx, self);
+            }
+        }
+    }
+
+    /// The earliest time at which a row of [`WORK`] is due.
+    pub fn next_due(&self, cx: &Context<'_>) -> Option<Instant> {
+        WORK.iter()
+            .filter(|work| work.is_active(cx))
+            .filter_map(|work| work.due.and_then(|due| due(cx, self)))
+            .min()
+    }
+}
+
+/// The occasions on which work runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum When {
+    /// Any row is due, or a tick is.
+    Timer,
+    /// A [`TICK`](crate::context::TICK) has passed.
+    Tick,
+    /// The shard has handled all input of a turn.
+    TurnEnd,
+}
+
+type Run = fn(&mut Context<'_>, &mut Components);
+type Due = fn(&Context<'_>, &Components) -> Option<Instant>;
+
+/// A row of [`WORK`].
+struct Work {
+    when: When,
+    run: Run,
+    due: Option<Due>,
+    runs_during_shutdown: bool,
+}
+
+impl Work {
+    const fn new(when: When, run: Run) -> Work {
+        Work { when, run, due: None, runs_during_shutdown: true }
+    }
+
+    /// Wakes the shard at the time that `due` returns.
+    const fn due(self, due: Due) -> Work {
+        Work { due: Some(due), ..self }
+    }
+
+    /// Leaves the work undone once the shard has begun to stop.
+    const fn until_shutdown(self) -> Work {
+        Work { runs_during_shutdown: false, ..self }
+    }
+
+    fn is_active(&self, cx: &Context<'_>) -> bool {
+        self.runs_during_shutdown || !cx.world.stopping
+    }
+}
+
+const fn on_timer(run: Run) -> Work {
+    Work::new(When::Timer, run)
+}
+
+const fn each_tick(run: Run) -> Work {
+    Work::new(When::Tick, run)
+}
+
+const fn each_turn(run: Run) -> Work {
+    Work::new(When::TurnEnd, run)
+}
+
+fn now_if(cx: &Context<'_>, has_work: bool) -> Option<Instant> {
+    has_work.then(|| cx.core.now())
+}
+
+fn soon_if(cx: &Context<'_>, is_waiting: bool) -> Option<Instant> {
+    is_waiting.then(|| cx.core.now() + POLL_INTERVAL)
+}
+
+/// The instant at which the steady clock shows `due_ms`.
+fn at_steady_ms(cx: &Context<'_>, due_ms: i64) -> Option<Instant> {
+    // Settings may be as large as `i64::MAX`, which no clock can add.
+    let wait_ms = u32::try_from((due_ms - cx.core.steady_ms()).max(0)).ok()?;
+    Some(cx.core.now() + Duration::from_millis(wait_ms.into()))
+}

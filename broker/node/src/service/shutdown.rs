@@ -1,0 +1,97 @@
+//! The clean shutdown of a shard. It stops taking requests, answers those in flight, and then
+//! closes the logs.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use ringlog_cluster::membership::handle::Notice;
+use ringlog_partition::slab::Key;
+
+use crate::clients::Clients;
+use crate::context::Context;
+use crate::context::logs::Hosted;
+use crate::logs::closing::close_logs;
+use crate::message::ShardMessage;
+use crate::parts::Parts;
+
+/// How long a shutdown waits for clients to read their responses.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The progress of a shard's shutdown.
+#[derive(Debug, Default)]
+pub struct Shutdown {
+    /// Whether all produce requests of this shard's clients are answered. No new ones are accepted.
+    has_answered: bool,
+    waits_until: Option<Instant>,
+    is_done: bool,
+}
+
+impl Shutdown {
+    /// Begins the shutdown. The shard starts no new work after this.
+    pub fn begin(cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
+        if std::mem::replace(&mut cx.world.stopping, true) {
+            return;
+        }
+        parts.fetches.stop(cx);
+        parts.shares.requests.end_fetches(cx);
+        parts.coordinators.unload_all(cx);
+        for conn in clients.connections() {
+            cx.core.pause(conn);
+        }
+        for slot in cx.logs.keys().collect::<Vec<_>>() {
+            cx.logs.touch(slot);
+        }
+    }
+
+    /// Records that this shard has answered all produce requests, so it forwards no more records.
+    /// The last shard to get here wakes the others, which may be waiting only for this.
+    fn note_answered(&mut self, cx: &mut Context<'_>) {
+        if std::mem::replace(&mut self.has_answered, true) {
+            return;
+        }
+        if cx.shared.answering.fetch_sub(1, Ordering::AcqRel) == 1 {
+            let shard = cx.world.shard;
+            for other in (0..cx.shared.config.shards).filter(|&it| it != shard) {
+                cx.outbox.post_to_other(cx.core, other, ShardMessage::Cluster(Notice::Stop));
+            }
+        }
+    }
+
+    /// Once nothing is in flight, closes every log, records the result in the shared state, and
+    /// stops the shard.
+    pub fn try_to_finish(&mut self, cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
+        let busy = |slot: Key| {
+            let writes = |it: &Hosted| it.waits_to_write.contains(&true) || it.is_being_rescued;
+            cx.logs.get(slot).is_some_and(|it| writes(it) || !it.partition.is_quiet())
+        };
+        let is_settled = (0..cx.disk.dirs.len()).all(|dir| parts.lifecycle.is_settled(dir));
+        let is_settled = is_settled && !parts.lifecycle.has_unclosed_logs();
+        let idle = cx.logs.dirty().is_empty() && is_settled && !cx.logs.keys().any(busy);
+        if parts.produces.is_empty() && !parts.lifecycle.is_switching() {
+            self.note_answered(cx);
+        }
+        // Send pending responses first, because a lost acknowledgement costs the client a retry.
+        // The deadline keeps a client that does not read, or a checkpoint that cannot be written,
+        // from delaying the shutdown.
+        let deadline = *self.waits_until.get_or_insert(cx.core.now() + STOP_WAIT_MAX);
+        let unsent = cx.shared.answering.load(Ordering::Acquire) > 0
+            || parts.publisher.is_applying()
+            || cx.outbox.messages_held() > 0
+            || clients
+                .connections()
+                .any(|it| cx.core.queued_bytes(it) + cx.core.lent_bytes(it) > 0);
+        let unsent = unsent && cx.core.now() < deadline;
+        if !idle || unsent || self.is_done {
+            return;
+        }
+        self.is_done = true;
+        let mut closed = parts.lifecycle.unopened_logs(cx);
+        for (dir, log_dir) in cx.shared.dirs.open.iter().enumerate() {
+            let slots: Vec<_> = cx.logs.keys().filter(|it| cx.logs.dir_of(*it) == dir).collect();
+            let logs = slots.into_iter().filter_map(|slot| cx.logs.remove(slot)).collect();
+            closed.extend(close_logs(log_dir, logs));
+        }
+        cx.shared.closed.lock().expect("no shard panics while it holds this").push(closed);
+        cx.core.stop();
+    }
+}

@@ -1,0 +1,299 @@
+//! Collects the figures of all parts of a shard for `/metrics` and `/health`.
+//!
+//! Invariant: a topic's counters are stored with its open partitions, so the hot path needs no
+//! lookup. Counts without an open partition are kept separately until the topic is deleted.
+
+use std::collections::HashMap;
+
+use ringlog_metadata::cluster::availability::Unavailable;
+use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_metrics::groups::GroupQuery;
+use ringlog_metrics::snapshot::{Figures, HeldBack, MemoryUse, ReplicaCounts, ReplicaSize};
+use ringlog_metrics::{
+    Detail, DiskKindOf, PartitionFigures, Snapshot, TopicCounters, TopicFigures, Totals,
+};
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_wire::Uuid;
+use ringlog_wire::api::{fetch, produce};
+
+use crate::clients::Clients;
+use crate::context::Context;
+use crate::files::read::READING_SHARE;
+use crate::logs::outages::Outages;
+use crate::memory::account::Use;
+use crate::parts::Parts;
+use crate::tier::replicas::{damaged_objects, stalled_tiers};
+
+/// The health of this shard, and its figures if `detail` asks for them.
+pub fn snapshot(
+    cx: &mut Context<'_>,
+    clients: &Clients,
+    parts: &mut Parts,
+    detail: Detail,
+) -> Snapshot {
+    let [mut logs_opening, mut logs_failed, mut logs_lost, mut logs_open] = [0; 4];
+    for id in cx.world.topics.ids() {
+        let Some(topic) = cx.world.topics.with_id(id) else { continue };
+        for place in &topic.places {
+            match place {
+                Place::Opening => logs_opening += 1,
+                Place::Failed => logs_failed += 1,
+                // The log will be reopened soon, and serves no requests until then.
+                Place::Leader(slot) | Place::Follower(slot) if is_failed(cx, *slot) => {
+                    logs_failed += 1;
+                    let log = cx.logs.get(*slot).map(|hosted| &hosted.partition.log);
+                    let failure = log.and_then(|log| log.failure());
+                    let is_lost = failure.is_some_and(|failure| failure.is_flush());
+                    *(if is_lost { &mut logs_lost } else { &mut logs_open }) += 1;
+                }
+                Place::Leader(_) | Place::Follower(_) => logs_open += 1,
+                Place::OtherShard(_) | Place::NoReplica => {}
+            }
+        }
+    }
+    let unavailable = match cx.world.shard {
+        0 => Unavailable::find(cx.world.config_sources()),
+        _ => Unavailable::default(),
+    };
+    let stalled = stalled_tiers(cx).map(|(why, dir)| (why.clone(), dir.display().to_string()));
+    let stalled_tiers = Vec::from_iter(stalled);
+    let figures = match detail {
+        Detail::Health => None,
+        Detail::All { partitions_max } => {
+            let mut figures = figures(cx, clients, parts, partitions_max);
+            figures.partitions_offline += logs_opening + logs_failed;
+            figures.replication.leaderless = unavailable.leaderless.partitions.count() as u64;
+            figures.tier.stalled = stalled_tiers.len() as u64;
+            Some(Box::new(figures))
+        }
+    };
+    let own = cx.world.image.brokers.get(&cx.shared.config.node_id);
+    let is_first = cx.world.shard == 0;
+    Snapshot {
+        refusals: cx.world.audit.refusals(),
+        shard: cx.world.shard,
+        stopping: cx.world.stopping,
+        is_fenced: own.is_none_or(|broker| broker.fenced),
+        is_leaving: own.is_some_and(|broker| broker.in_controlled_shutdown),
+        logs_opening,
+        logs_failed,
+        logs_lost,
+        logs_open,
+        offline: parts.lifecycle.outages.offline_partitions(cx),
+        unrepaired: parts.replication.repairs.unrepaired(cx),
+        coordinator_warning: parts.coordinators.memory_warning(cx),
+        partitions_warning: partitions_warning(cx),
+        outdated_leaders: outdated_leaders(cx),
+        stalled_tiers,
+        stalled_shares: parts.shares.partitions.stalled(),
+        stuck_letters: parts.shares.partitions.stuck_letters(),
+        has_internal_error: cx.counters.internal_errors.is_recent(cx.core.steady_ms()),
+        lacks_journal: cx.shared.config.journal_bytes > 0 && !parts.disk.journals.is_sound(),
+        busy_percent: cx.core.busy_percent(cx.core.shard()),
+        saturated_by: parts.produces.saturation.busiest_partitions(),
+        waits: [clients.waits(cx), parts.produces.waits(cx)].concat(),
+        unavailable,
+        configuration_problems: cx.world.configuration_problems(),
+        log_dirs: cx.shared.dirs.figures(),
+        damaged_objects: damaged_objects(cx),
+        shortages: cx.counters.refusals.figures(cx.core.steady_ms()),
+        failing: if is_first { cx.shared.outcomes().lasting(cx.core.now()) } else { Vec::new() },
+        connection_warnings: if is_first { cx.shared.connections.warnings() } else { Vec::new() },
+        hanging_transactions: parts.partition_calls.settlements.hanging(cx),
+        recently_settled: parts.partition_calls.settlements.recently_settled(cx),
+        on_low_space: on_low_space(cx),
+        figures,
+    }
+}
+
+/// The sums of this shard. This visits no partition.
+pub fn totals(cx: &mut Context<'_>) -> Totals {
+    let counters = &cx.counters;
+    let core = cx.core.stats();
+    let of_api = |key: i16| counters.apis[key as usize].latency.clone();
+    let mut writes = counters.disk[DiskKindOf::Write as usize].latency.clone();
+    writes.add(&counters.disk[DiskKindOf::Journal as usize].latency);
+    Totals {
+        shard: cx.world.shard,
+        traffic: counters.traffic,
+        latencies: [of_api(produce::API.key), of_api(fetch::API.key), writes],
+        cpu: core.cpu,
+        connections: core.connections,
+        memory_used: (cx.core.pool().used_bytes() + cx.account.charged()) as u64,
+        memory_budget: cx.account.total() as u64,
+    }
+}
+
+/// Answers a question for the metrics of groups. The thread that asks may have given up waiting.
+pub fn answer_about_groups(cx: &mut Context<'_>, parts: &mut Parts, query: GroupQuery) {
+    match query {
+        GroupQuery::Groups(after, to) => {
+            let _ = to.send(parts.coordinators.page_of_groups(cx, after.as_ref()));
+        }
+        GroupQuery::Shares(keys, to) => parts.coordinators.ask_progress(cx, keys, &to),
+        GroupQuery::Ends(partitions, to) => {
+            let ends = partitions.into_iter().filter_map(|of| Some((of, end_offset(cx, of)?)));
+            let _ = to.send(ends.collect());
+        }
+    }
+}
+
+/// The end of a partition as ListOffsets tells it to a consumer, if this shard leads it.
+fn end_offset(cx: &Context<'_>, of: TopicPartition) -> Option<i64> {
+    let Place::Leader(slot) = cx.world.place(of)? else { return None };
+    let partition = &cx.logs.get(slot)?.partition;
+    let is_known = !partition.is_high_watermark_stale();
+    is_known.then(|| partition.readable_offset(Isolation::Uncommitted))
+}
+
+fn outdated_leaders(cx: &Context<'_>) -> Vec<String> {
+    let hosted = cx.logs.keys().filter_map(|slot| cx.logs.get(slot));
+    let partitions = hosted.filter(|it| !it.deleted).map(|it| &it.partition);
+    let outdated = partitions.filter(|it| it.leads_in_outdated_epoch());
+    outdated.map(|it| it.log.dir().display().to_string()).collect()
+}
+
+fn partitions_warning(cx: &Context<'_>) -> Option<String> {
+    (!cx.account.has_room(Use::Partitions, 0)).then(|| {
+        format!(
+            "The {} replicas of shard {} take {} of its {} MiB of memory, so the broker may exceed \
+             --memory. Raise --memory, add brokers, or delete unused topics.",
+            cx.logs.len(),
+            cx.world.shard,
+            cx.account.used(Use::Partitions) >> 20,
+            cx.account.total() >> 20
+        )
+    })
+}
+
+fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
+    let is_low = Vec::from_iter(cx.shared.dirs.open.iter().map(|dir| dir.space.figures().is_low()));
+    let hosted = cx.logs.keys().filter_map(|slot| cx.logs.get(slot));
+    let sizes = hosted.filter(|it| is_low[it.dir] && !it.deleted).map(|it| ReplicaSize {
+        dir: it.dir,
+        topic: it.partition.topic.clone(),
+        bytes: it.partition.log.size_bytes(),
+    });
+    sizes.collect()
+}
+
+fn is_failed(cx: &Context<'_>, slot: Key) -> bool {
+    cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_failed())
+}
+
+fn figures(
+    cx: &mut Context<'_>,
+    clients: &Clients,
+    parts: &mut Parts,
+    partitions_max: usize,
+) -> Figures {
+    let counters = &cx.counters;
+    let mut figures = Figures {
+        core: cx.core.stats(),
+        copied: counters.copied,
+        apis: counters.apis.clone(),
+        errors: counters.errors.clone(),
+        disk: counters.disk.to_vec(),
+        connections: clients.figures(&cx.shared.config),
+        fetches: parts.fetches.figures(),
+        connections_closed: counters.connections_closed,
+        connections_refused: counters.connections_refused.to_vec(),
+        held_back: HeldBack {
+            stalled: clients.stalled_count(),
+            throttled: clients.throttles.count(),
+            by_quota: counters.throttled.to_vec(),
+        },
+        requests_waiting: clients.requests_in_flight(),
+        messages_held: cx.outbox.messages_held(),
+        memory: Vec::new(),
+        cleanup: counters.cleanup,
+        faults: counters.faults,
+        replication: counters.replication,
+        tier: counters.tier,
+        producers_evicted: counters.producers_evicted,
+        share_state: counters.share_state,
+        internal_errors: counters.internal_errors.count,
+        partitions_online: 0,
+        partitions_offline: 0,
+        tier_reads: counters.tier_reads,
+        shares: parts.shares.partitions.figures(cx),
+        topics: Vec::new(),
+        gone: counters.gone,
+        partitions: Vec::new(),
+    };
+    let cached = walk_logs(cx, &parts.lifecycle.outages, &mut figures, partitions_max);
+    figures.memory = memory(cx, parts, cached);
+    figures
+}
+
+/// Adds the figures of every log; says how many bytes of chunks are cache.
+fn walk_logs(
+    cx: &Context<'_>,
+    outages: &Outages,
+    figures: &mut Figures,
+    partitions_max: usize,
+) -> u64 {
+    let mut cached = 0;
+    let mut by_topic: HashMap<Uuid, TopicCounters> = cx.counters.apart.clone();
+    for slot in cx.logs.keys() {
+        let Some(hosted) = cx.logs.get(slot) else { continue };
+        let partition = &hosted.partition;
+        cached += partition.log.clean_bytes();
+        if hosted.deleted {
+            figures.gone.add(&hosted.counts);
+            continue;
+        }
+        by_topic.entry(hosted.of.topic).or_default().add(&hosted.counts);
+        if partition.log.is_failed() || outages.contains(hosted.of) {
+            figures.partitions_offline += usize::from(!partition.log.is_failed());
+            continue;
+        }
+        figures.partitions_online += 1;
+        figures.replication.add(partition);
+        figures.tier.add_replica(partition);
+        if figures.partitions.len() < partitions_max {
+            figures.partitions.push(PartitionFigures {
+                topic: partition.topic.clone(),
+                index: partition.index,
+                end_offset: partition.log.end_offset(),
+                start_offset: partition.log.log_start_offset(),
+                size_bytes: partition.log.size_bytes(),
+                segments: partition.log.segments_count(),
+                replicas: ReplicaCounts::of(partition),
+            });
+        }
+    }
+    for (id, counters) in by_topic {
+        match cx.world.topics.with_id(id) {
+            Some(topic) => {
+                figures.topics.push(TopicFigures { name: topic.name.clone(), counters });
+            }
+            None => figures.gone.add(&counters),
+        }
+    }
+    cached
+}
+
+/// The uses of the account, followed by the pool and its parts.
+fn memory(cx: &mut Context<'_>, parts: &Parts, cached: u64) -> Vec<MemoryUse> {
+    let share = |name, used, budget| MemoryUse { name, used, budget };
+    let used = cx.core.pool().used_bytes() as u64;
+    let budget = cx.core.pool().budget_bytes() as u64;
+    let reading = cx.core.pool().reading_bytes() as u64;
+    let reading_budget = budget / READING_SHARE as u64;
+    let (downloads, downloads_budget) = cx.downloads.memory();
+    let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_bytes).max();
+    let account = cx.account;
+    let charged =
+        Use::ALL.map(|it| share(it.name(), account.used(it) as u64, account.limit(it) as u64));
+    let records = [
+        share("chunks", used, budget),
+        share("tail_cache", cached, budget),
+        share("journal", parts.disk.journals.used_bytes(), journal_bytes.unwrap_or(0)),
+        share("read_cache", cx.disk.read_cache.memory_bytes() as u64, reading_budget),
+        share("bucket_cache", downloads as u64, downloads_budget as u64),
+        share("reads", reading, reading_budget),
+    ];
+    charged.into_iter().chain(records).collect()
+}
