@@ -278,14 +278,25 @@ pub(crate) fn array<const N: usize>(input: &mut dyn Read) -> io::Result<[u8; N]>
 }
 
 /// Passes over exactly `bytes` bytes, without keeping them.
-pub(crate) fn skip(input: &mut dyn BufRead, mut bytes: u64) -> io::Result<()> {
+pub(crate) fn skip(input: &mut dyn BufRead, bytes: u64) -> io::Result<()> {
+    read_pieces(input, bytes, |_| {})
+}
+
+/// Reads exactly `bytes` bytes, and passes them to `each` in the pieces in which they arrive.
+pub(crate) fn read_pieces(
+    input: &mut dyn BufRead,
+    mut bytes: u64,
+    mut each: impl FnMut(&[u8]),
+) -> io::Result<()> {
     while bytes > 0 {
-        let count = match input.fill_buf() {
+        let found = match input.fill_buf() {
             Ok([]) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(found) => bytes.min(found.len() as u64),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
+            Ok(found) => found,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(error),
         };
+        let count = bytes.min(found.len() as u64);
+        each(&found[..count as usize]);
         input.consume(count as usize);
         bytes -= count;
     }

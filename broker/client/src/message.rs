@@ -7,7 +7,7 @@ use ringlog_wire::codec::VARLONG_BYTES_MAX;
 use serde::ser::{SerializeMap, Serializer};
 use serde::{Deserialize, Serialize};
 
-use crate::client::{array, invalid_data, skip};
+use crate::client::{array, invalid_data, read_pieces, skip};
 
 /// The most headers that are kept of one message. An empty header takes 2 bytes in a batch, but
 /// about 30 times as much in memory.
@@ -115,8 +115,7 @@ impl Payload {
 
     /// The bytes as 2 hexadecimal digits each.
     pub fn hex(&self) -> String {
-        let digits = self.bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+        hex::encode(&self.bytes)
     }
 }
 
@@ -224,6 +223,6 @@ pub(crate) fn prefix(
     bytes_max: usize,
 ) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    input.take(size.min(bytes_max) as u64).read_to_end(&mut bytes)?;
+    read_pieces(input, size.min(bytes_max) as u64, |piece| bytes.extend_from_slice(piece))?;
     skip(input, (size - bytes.len()) as u64).map(|()| bytes)
 }

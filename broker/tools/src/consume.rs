@@ -160,8 +160,10 @@ impl Printer<'_> {
     /// escapes in text, and hex in place of binary data.
     fn write_payload(&mut self, payload: &Option<Payload>) -> io::Result<()> {
         let Some(payload) = payload else { return write!(self.out, "{NULL}") };
+        if payload.decoded.is_none() && !self.is_terminal {
+            return self.out.write_all(&payload.bytes);
+        }
         match (payload.readable(), &payload.decoded) {
-            (_, None) if !self.is_terminal => self.out.write_all(&payload.bytes),
             (Some(text), _) if self.is_terminal => write!(self.out, "{}", printable(text)),
             (Some(json), _) => write!(self.out, "{json}"),
             (None, Some(Err(why))) => write!(self.out, "0x{} ({})", payload.hex(), printable(why)),

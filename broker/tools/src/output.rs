@@ -56,7 +56,16 @@ fn is_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-fn escape_controls(text: &str, escape: impl Fn(char) -> String) -> String {
+fn has_controls(text: &str) -> bool {
+    // Unlike `all`, this has no early exit, so it is compiled to check many bytes at once.
+    let is_plain_ascii = text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    !is_plain_ascii && text.contains(is_control)
+}
+
+fn escape_controls(text: String, escape: fn(char) -> String) -> String {
+    if !has_controls(&text) {
+        return text;
+    }
     let mut safe = String::with_capacity(text.len());
     for character in text.chars() {
         if is_control(character) {
@@ -70,13 +79,13 @@ fn escape_controls(text: &str, escape: impl Fn(char) -> String) -> String {
 
 /// The text on one line, with control characters written as escapes such as `\n` and `\u{1b}`.
 pub fn printable(text: &str) -> String {
-    escape_controls(text, |character| character.escape_default().collect())
+    escape_controls(text.into(), |character| character.escape_default().collect())
 }
 
 /// One line of JSON, with its line end. It escapes more control characters than JSON demands.
 pub fn json_line(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).expect("the commands' maps have strings as keys");
-    escape_controls(&text, |character| format!("\\u{:04x}", u32::from(character))) + "\n"
+    escape_controls(text, |character| format!("\\u{:04x}", u32::from(character))) + "\n"
 }
 
 /// A value, or `-` if it is not known.

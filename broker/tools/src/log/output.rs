@@ -118,11 +118,7 @@ fn write_value(out: &mut dyn Write, value: &Value<'_>) -> io::Result<()> {
         Value::Text(text) => Ok(serde_json::to_writer(out, text)?),
         Value::Bytes(bytes) => match str::from_utf8(bytes) {
             Ok(text) => write_value(out, &text.into()),
-            Err(_) => {
-                write!(out, "{{\"hex\":\"")?;
-                bytes.iter().try_for_each(|byte| write!(out, "{byte:02x}"))?;
-                write!(out, "\"}}")
-            }
+            Err(_) => write!(out, "{{\"hex\":\"{}\"}}", hex::encode(bytes)),
         },
         Value::List(items) => {
             write!(out, "[")?;
