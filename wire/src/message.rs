@@ -148,6 +148,7 @@ impl Wire for ErrorCode {
     fn encode(&self, _form: Form, out: &mut Vec<u8>) {
         out.put_i16(self.code());
     }
+    #[inline(never)]
     fn decode(_form: Form, input: &mut Reader<'_>) -> Result<Self> {
         Ok(ErrorCode::from_code(input.i16()?))
     }
@@ -166,6 +167,7 @@ impl Wire for String {
     fn encode(&self, form: Form, out: &mut Vec<u8>) {
         out.put_string(form.flexible, Some(self));
     }
+    #[inline(never)]
     fn decode(form: Form, input: &mut Reader<'_>) -> Result<Self> {
         Self::decode_or_null(form, input)?.ok_or(DecodeError::Null)
     }
@@ -210,13 +212,28 @@ impl Nullable for Vec<u8> {
     }
 }
 
+#[inline(never)]
+fn encode_count(form: Form, count: Option<usize>, out: &mut Vec<u8>) {
+    out.put_count(form.flexible, count);
+}
+
+/// Reads the count of an array, and charges its elements to the reader's limits.
+#[inline(never)]
+fn decode_count(form: Form, input: &mut Reader<'_>, element_bytes: usize) -> Result<Option<usize>> {
+    let Some(count) = input.count_or_null(form.flexible)? else { return Ok(None) };
+    // Single bytes, such as the acknowledgements of records, get no answers of their own.
+    input.weigh(if element_bytes == 1 { count / 8 } else { count })?;
+    input.charge(count, element_bytes)?;
+    Ok(Some(count))
+}
+
 impl<T: Wire> Wire for Vec<T> {
     fn describe(&self) -> Value<'_> {
         Value::List(self.iter().map(T::describe).collect())
     }
     #[inline(never)]
     fn encode(&self, form: Form, out: &mut Vec<u8>) {
-        out.put_count(form.flexible, Some(self.len()));
+        encode_count(form, Some(self.len()), out);
         for element in self {
             element.encode(Form { nullable: false, ..form }, out);
         }
@@ -236,14 +253,11 @@ impl<T: Wire> Wire for Vec<T> {
 
 impl<T: Wire> Nullable for Vec<T> {
     fn encode_null(form: Form, out: &mut Vec<u8>) {
-        out.put_count(form.flexible, None);
+        encode_count(form, None, out);
     }
     #[inline(never)]
     fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
-        let Some(count) = input.count_or_null(form.flexible)? else { return Ok(None) };
-        // Single bytes, such as the acknowledgements of records, get no answers of their own.
-        input.weigh(if size_of::<T>() == 1 { count / 8 } else { count })?;
-        input.charge(count, size_of::<T>())?;
+        let Some(count) = decode_count(form, input, size_of::<T>())? else { return Ok(None) };
         let mut elements = Vec::with_capacity(count);
         let name_bytes = input.name_bytes;
         for _ in 0..count {
@@ -260,6 +274,7 @@ impl<T: Nullable + Default> Wire for Option<T> {
     fn describe(&self) -> Value<'_> {
         self.as_ref().map_or(Value::Null, T::describe)
     }
+    #[inline(never)]
     fn encode(&self, form: Form, out: &mut Vec<u8>) {
         match self {
             Some(value) if form.nullable => value.encode_some(form, out),
@@ -268,6 +283,7 @@ impl<T: Nullable + Default> Wire for Option<T> {
             None => T::default().encode(form, out),
         }
     }
+    #[inline(never)]
     fn decode(form: Form, input: &mut Reader<'_>) -> Result<Self> {
         match T::decode_or_null(form, input)? {
             None if !form.nullable => Err(DecodeError::Null),
@@ -282,6 +298,30 @@ impl<T: Nullable + Default> Wire for Option<T> {
             value.visit_errors(tell);
         }
     }
+}
+
+/// Appends the number of a struct's tagged fields.
+#[doc(hidden)]
+#[inline(never)]
+pub fn encode_tag_count(count: u32, out: &mut Vec<u8>) {
+    out.put_uvarint(count);
+}
+
+/// Appends a tagged field.
+#[doc(hidden)]
+#[inline(never)]
+pub fn encode_tagged(tag: u32, value: &impl Wire, form: Form, out: &mut Vec<u8>) {
+    let mut bytes = Vec::new();
+    value.encode(form, &mut bytes);
+    out.put_uvarint(tag);
+    out.put_bytes_sized(&bytes);
+}
+
+/// Skips the tagged fields of a struct that declares none.
+#[doc(hidden)]
+#[inline(never)]
+pub fn skip_tagged(input: &mut Reader<'_>) -> Result<()> {
+    input.skip_tags()
 }
 
 /// True for versions from `first` to `last`.
@@ -334,7 +374,6 @@ macro_rules! messages {
         impl $crate::message::Wire for $name {
             #[allow(unused_variables, unused_mut, unused_assignments)]
             fn encode(&self, form: $crate::message::Form, out: &mut Vec<u8>) {
-                use $crate::codec::Writer as _;
                 let version = form.version;
                 $(if messages!(@carries version, $first $(- $last)?) {
                     messages!(@plain [$($tag)?]
@@ -349,17 +388,14 @@ macro_rules! messages {
                             tags += 1;
                         }
                     });)*
-                    out.put_uvarint(tags);
-                    let mut scratch: Vec<u8> = Vec::new();
+                    $crate::message::encode_tag_count(tags, out);
                     $(messages!(@if_tag [$($tag)?] {
                         if messages!(@carries version, $first $(- $last)?)
                             && (<$kind as $crate::message::Wire>::IS_ALWAYS_TAGGED
                                 || self.$field != messages!(@typed $kind, $($default)?)) {
-                            scratch.clear();
+                            let tag = messages!(@tag $($tag)?);
                             let form = messages!(@form form $($null_from)?);
-                            $crate::message::Wire::encode(&self.$field, form, &mut scratch);
-                            out.put_uvarint(messages!(@tag $($tag)?));
-                            out.put_bytes_sized(&scratch);
+                            $crate::message::encode_tagged(tag, &self.$field, form, out);
                         }
                     });)*
                 }
@@ -379,7 +415,7 @@ macro_rules! messages {
                     }
                 });)*
                 if form.flexible {
-                    input.tags(|tag, input| {
+                    messages!(@tags [$($($tag)?)*] input, |tag, input| {
                         $(messages!(@if_tag [$($tag)?] {
                             if tag == messages!(@tag $($tag)?)
                                 && messages!(@carries version, $first $(- $last)?) {
@@ -503,6 +539,8 @@ macro_rules! messages {
     (@if_tag [$tag:literal] $body:block) => { $body };
     (@if_plain [] $body:block) => { $body };
     (@if_plain [$tag:literal] $body:block) => {};
+    (@tags [] $input:ident, $each:expr) => { $crate::message::skip_tagged($input) };
+    (@tags [$($tag:literal)+] $input:ident, $each:expr) => { $input.tags($each) };
     (@tag $tag:literal) => { $tag };
     (@ignorable) => { false };
     (@ignorable ignorable) => { true };
