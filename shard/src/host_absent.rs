@@ -2,9 +2,6 @@
 
 use std::io;
 
-use crate::service::Service;
-use crate::turn::Shard;
-
 /// A placeholder for glommio's executor that cannot be constructed.
 pub(crate) enum Executor {}
 
@@ -12,6 +9,9 @@ pub(crate) fn make() -> Result<Executor, String> {
     Err("glommio was not built in".to_string())
 }
 
-pub(crate) fn run<S: Service>(executor: &Executor, _shard: &mut Shard<S>) -> io::Result<()> {
+pub(crate) fn run(
+    executor: &Executor,
+    _task: &mut dyn FnMut() -> io::Result<()>,
+) -> io::Result<()> {
     match *executor {}
 }

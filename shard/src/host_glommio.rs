@@ -14,10 +14,7 @@ use std::time::Duration;
 
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 
-use crate::host_bare;
 use crate::probe::MEMLOCK_BYTES_MIN;
-use crate::service::Service;
-use crate::turn::Shard;
 
 /// glommio's preemption timer cannot be turned off, so it is set to a year.
 const PREEMPT_AFTER: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -46,7 +43,10 @@ fn naming_new_threads<T>(name: &CStr, start: impl FnOnce() -> T) -> T {
     started
 }
 
-/// Runs until the shard stops.
-pub(crate) fn run<S: Service>(executor: &LocalExecutor, shard: &mut Shard<S>) -> io::Result<()> {
-    executor.run(async { host_bare::run(shard) })
+/// Runs `task`, which is the shard's loop, until it ends.
+pub(crate) fn run(
+    executor: &LocalExecutor,
+    task: &mut dyn FnMut() -> io::Result<()>,
+) -> io::Result<()> {
+    executor.run(async { task() })
 }

@@ -223,32 +223,16 @@ where
     let (mut listening, local_addrs) = listen(config)?;
     let mailboxes = (0..config.shards).map(|_| Mailbox::new().map(Arc::new));
     let mailboxes: Arc<[_]> = mailboxes.collect::<Result<Vec<_>, _>>().map_err(first_shard)?.into();
-    let pool = |name, threads, prepare| Threads::start(name, threads, prepare).map_err(first_shard);
-    let group = |_| {
-        Ok([
-            pool("ringlog-ordered", config.shards, || {})?,
-            pool("ringlog-help", config.unordered_helpers.max(1), || {})?,
-            pool("ringlog-back", config.shards, run_in_background)?,
-            pool("ringlog-urgent", config.unordered_helpers.max(1), || {})?,
-        ])
-    };
-    let groups: Vec<_> =
-        (0..Helpers::group_count(config.disks)).map(group).collect::<Result<_, _>>()?;
-    let for_tls = pool("ringlog-tls", config.shards, run_in_background)?;
+    let helpers = start_helpers(config).map_err(first_shard)?;
     let file_threads = (backend == Backend::Epoll).then(|| FileThreads::start(config));
     let file_threads = file_threads.transpose().map_err(first_shard)?;
     let (told, reports) = channel();
     let mut threads = Vec::new();
     let mut gates = Vec::new();
-    for bus in bus::connect::<S::Message>(config.shards, config.lane_capacity()) {
+    let buses = bus::connect::<S::Message>(config.shards, config.lane_capacity());
+    for (bus, helpers) in buses.into_iter().zip(helpers) {
         let id = bus.me();
         let mailbox = mailboxes[id.index()].clone();
-        let group = |[ordered, unordered, background, urgent]: &[Arc<Threads>; 4]| {
-            let [unordered, urgent] = [unordered, urgent].map(|it| Helper::Unordered(it.clone()));
-            [Helper::ordered(ordered), unordered, Helper::ordered(background), urgent]
-        };
-        let groups = groups.iter().map(group).collect();
-        let helpers = Helpers { groups, handshakes: Helper::ordered(&for_tls) };
         let listening = std::mem::take(&mut listening[id.index()]);
         let name = format!("{}-{id}", config.thread_name);
         let config = config.clone();
@@ -277,6 +261,29 @@ where
         let _ = gate.send(());
     }
     Ok(Handle::new(mailboxes, threads, local_addrs, backend))
+}
+
+/// Starts the helper threads, and returns each shard's access to them.
+fn start_helpers(config: &ShardConfig) -> io::Result<Vec<Helpers>> {
+    let mut groups = Vec::new();
+    for _ in 0..Helpers::group_count(config.disks) {
+        groups.push([
+            Threads::start("ringlog-ordered", config.shards, || {})?,
+            Threads::start("ringlog-help", config.unordered_helpers.max(1), || {})?,
+            Threads::start("ringlog-back", config.shards, run_in_background)?,
+            Threads::start("ringlog-urgent", config.unordered_helpers.max(1), || {})?,
+        ]);
+    }
+    let for_tls = Threads::start("ringlog-tls", config.shards, run_in_background)?;
+    let group = |[ordered, unordered, background, urgent]: &[Arc<Threads>; 4]| {
+        let [unordered, urgent] = [unordered, urgent].map(|it| Helper::Unordered(it.clone()));
+        [Helper::ordered(ordered), unordered, Helper::ordered(background), urgent]
+    };
+    let of_shard = |_| Helpers {
+        groups: groups.iter().map(group).collect(),
+        handshakes: Helper::ordered(&for_tls),
+    };
+    Ok((0..config.shards).map(of_shard).collect())
 }
 
 type Report = Result<(), StartError>;
@@ -381,7 +388,7 @@ fn shard_thread<S: Service>(
     let mut shard = Shard::new(make(id), core);
     shard.start();
     let ended = match &executor {
-        Some(executor) => host_glommio::run(executor, &mut shard),
+        Some(executor) => host_glommio::run(executor, &mut || host_bare::run(&mut shard)),
         None => host_bare::run(&mut shard),
     };
     if let Err(error) = &ended {

@@ -35,6 +35,13 @@ pub struct Admin {
     leaders: BTreeMap<String, BTreeMap<i32, i32>>,
 }
 
+/// Where a request goes.
+#[derive(Clone, Copy)]
+enum Target {
+    Any,
+    Broker(i32),
+}
+
 /// The steady clock of clients.
 #[allow(clippy::disallowed_methods, reason = "a client runs no shard and is not simulated")]
 pub fn now() -> Instant {
@@ -115,15 +122,7 @@ impl Admin {
     /// # Errors
     /// No broker answers, or `action` fails.
     pub fn with_any<T>(&mut self, action: impl FnMut(&mut Client) -> Result<T>) -> Result<T> {
-        self.with_client(&self.home.clone(), action, |admin| {
-            let mut all: Vec<&str> = admin.bootstrap.addresses.split(',').map(str::trim).collect();
-            let others = admin.brokers.values().map(String::as_str);
-            all.extend(others.filter(|it| !admin.bootstrap.addresses.contains(it)));
-            all.sort_by_key(|address| *address == admin.home);
-            let client = Client::connect(&admin.bootstrap.at(all.join(",")))?;
-            admin.home = client.address().into();
-            Ok(client)
-        })
+        self.with_client(Target::Any, action)
     }
 
     /// Runs `action` on the connection to the broker with this id.
@@ -132,33 +131,63 @@ impl Admin {
         id: i32,
         action: impl FnMut(&mut Client) -> Result<T>,
     ) -> Result<T> {
-        let stopped = || Error::new(ErrorKind::Unavailable, format!("broker {id} is not running"));
-        let address = self.brokers.get(&id).ok_or_else(stopped)?.clone();
-        self.with_client(&address, action, |admin| {
-            let client = Client::connect_to(admin.bootstrap.at(address.clone()));
-            client.map_err(|error| {
-                error.about(format_args!("broker {id}, at its advertised address"))
-            })
-        })
+        self.with_client(Target::Broker(id), action)
     }
 
-    /// Runs `action` on the open connection to `address`. If there is none, or if the broker has
-    /// closed it, `action` runs on the one that `connect` opens.
     fn with_client<T>(
         &mut self,
-        address: &str,
+        target: Target,
         mut action: impl FnMut(&mut Client) -> Result<T>,
-        connect: impl FnOnce(&mut Admin) -> Result<Client>,
     ) -> Result<T> {
+        let mut value = None;
+        self.run_at(target, &mut |client| {
+            value = Some(action(client)?);
+            Ok(())
+        })?;
+        Ok(value.expect("the action has succeeded"))
+    }
+
+    /// Runs `action` on the open connection to `target`. If there is none, or if the broker has
+    /// closed it, `action` runs on a new one. This is not generic, so all requests share its code.
+    fn run_at(
+        &mut self,
+        target: Target,
+        action: &mut dyn FnMut(&mut Client) -> Result<()>,
+    ) -> Result<()> {
+        let address = match target {
+            Target::Any => &self.home,
+            Target::Broker(id) => self.brokers.get(&id).ok_or_else(|| {
+                Error::new(ErrorKind::Unavailable, format!("broker {id} is not running"))
+            })?,
+        };
         let mut run = |mut client: Client| (action(&mut client), client);
         let (result, client) = match self.clients.remove(address).map(&mut run) {
             Some((result, client)) if client.state != State::Closed => (result, client),
-            _ => run(connect(self)?),
+            _ => run(match target {
+                Target::Any => self.find_home()?,
+                Target::Broker(id) => self.connect_to(id, address)?,
+            }),
         };
         if client.state == State::Usable {
             self.clients.insert(client.address().into(), client);
         }
         result
+    }
+
+    /// Connects to the first known address that answers. The previous home is tried last.
+    fn find_home(&mut self) -> Result<Client> {
+        let mut all: Vec<&str> = self.bootstrap.addresses.split(',').map(str::trim).collect();
+        let others = self.brokers.values().map(String::as_str);
+        all.extend(others.filter(|it| !self.bootstrap.addresses.contains(it)));
+        all.sort_by_key(|address| *address == self.home);
+        let client = Client::connect(&self.bootstrap.at(all.join(",")))?;
+        self.home = client.address().into();
+        Ok(client)
+    }
+
+    fn connect_to(&self, id: i32, address: &str) -> Result<Client> {
+        Client::connect_to(self.bootstrap.at(address.to_string()))
+            .map_err(|error| error.about(format_args!("broker {id}, at its advertised address")))
     }
 
     /// Runs `attempt` again while it fails for a reason that may pass, until the timeout.

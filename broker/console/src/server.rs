@@ -124,23 +124,25 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>) {
     }
 }
 
-async fn connection(stream: TcpStream, peer: IpAddr, site: Arc<Site>, progress: Arc<Progress>) {
+async fn connection(mut stream: TcpStream, peer: IpAddr, site: Arc<Site>, progress: Arc<Progress>) {
     // Without this option, a response only arrives later.
     let _ = stream.set_nodelay(true);
-    let Some(tls) = &site.tls else { return serve(stream, peer, &site, &progress).await };
+    let Some(tls) = &site.tls else { return serve(&mut stream, peer, &site, &progress).await };
     let secured = timeout(READ_TIMEOUT, TlsAcceptor::from(tls.config()).accept(stream)).await;
     tls.count_handshake(matches!(secured, Ok(Ok(_))));
-    if let Ok(Ok(stream)) = secured {
+    if let Ok(Ok(mut stream)) = secured {
         progress.set(Activity::idle_for(READ_TIMEOUT));
-        serve(stream, peer, &site, &progress).await;
+        serve(&mut stream, peer, &site, &progress).await;
     }
 }
 
+/// A connection with or without TLS.
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
 /// Answers the requests of one connection until it ends or misses its deadline.
-async fn serve<S>(mut stream: S, peer: IpAddr, site: &Arc<Site>, progress: &Arc<Progress>)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn serve(stream: &mut dyn Stream, peer: IpAddr, site: &Arc<Site>, progress: &Arc<Progress>) {
     let shared = (site.clone(), progress.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
         let (site, progress) = shared.clone();
@@ -161,7 +163,7 @@ where
     let mut http = http1::Builder::new();
     http.max_buf_size(HEAD_BYTES_MAX).half_close(true).title_case_headers(true);
     {
-        let mut serving = pin!(http.serve_connection(TokioIo::new(&mut stream), service));
+        let mut serving = pin!(http.serve_connection(TokioIo::new(&mut *stream), service));
         while timeout_at(progress.deadline(), &mut serving).await.is_err() {
             if progress.deadline() <= Instant::now() {
                 return;
@@ -172,7 +174,7 @@ where
     let _ = timeout(READ_TIMEOUT, drain(stream)).await;
 }
 
-async fn drain(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<()> {
+async fn drain(mut stream: &mut dyn Stream) -> std::io::Result<()> {
     poll_fn(|cx| Pin::new(&mut stream).poll_shutdown(cx)).await?;
     let mut bytes = [0; 1024];
     let mut drained = 0;
