@@ -11,7 +11,7 @@ FROM docker.io/library/rust:1-bookworm AS build
 ARG TARGETARCH
 WORKDIR /src
 COPY . .
-RUN CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=symbols \
+RUN CARGO_PROFILE_RELEASE_STRIP=symbols \
     cargo build --release --locked --bin ringlog --bin ringlog-loadgen \
     && install -D -t "/files/$TARGETARCH" target/release/ringlog target/release/ringlog-loadgen \
     && mkdir /files/empty
