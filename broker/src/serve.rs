@@ -38,6 +38,7 @@ use ringlog_config::{Config, FetchPath, Listener};
 use ringlog_console::Http;
 use ringlog_console::health::Survey;
 use ringlog_dirs::space::DiskSpace;
+use ringlog_ids::DirIndex;
 use ringlog_metadata::Image;
 use ringlog_metadata::cluster::{admission, directories};
 use ringlog_metadata::quota::{Buckets, Window};
@@ -290,7 +291,7 @@ fn run_shards(
     mut startups: Vec<Startup>,
 ) -> Result<ringlog_shard::Handle<ShardMessage>, String> {
     let config = &shared.config;
-    for (dir, log_dir) in shared.dirs.open.iter().enumerate() {
+    for (dir, log_dir) in DirIndex::enumerate(&shared.dirs.open) {
         for (name, file) in journals::create(&log_dir.data, config) {
             startups[name.shard].journals.push((dir, name, file));
         }
@@ -373,7 +374,7 @@ impl Server {
 fn finish(shared: &Shared, closed: Vec<Vec<ClosedLog>>) -> Result<(), String> {
     let is_complete = closed.len() == shared.config.shards;
     let logs: Vec<_> = closed.into_iter().flatten().collect();
-    let dirs = 0..shared.dirs.open.len();
+    let dirs = DirIndex::all(shared.dirs.open.len());
     let results: Vec<_> = dirs.map(|dir| finish_dir(shared, dir, &logs, is_complete)).collect();
     if results.iter().all(|result| *result == Ok(true)) {
         tracing::info!("stopped cleanly");
@@ -387,7 +388,7 @@ fn finish(shared: &Shared, closed: Vec<Vec<ClosedLog>>) -> Result<(), String> {
 /// Returns whether they are. `is_complete` says that every shard has reported its `logs`.
 fn finish_dir(
     shared: &Shared,
-    dir: usize,
+    dir: DirIndex,
     logs: &[ClosedLog],
     is_complete: bool,
 ) -> Result<bool, String> {

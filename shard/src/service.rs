@@ -1,28 +1,12 @@
 //! The [`Service`] trait that a shard runs, and the ids of connections and shards.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
+use std::{fmt, io};
+
+pub use ringlog_ids::ShardId;
 
 use crate::buf::{Landing, ReadBuf};
 use crate::core::Core;
-
-/// Names a shard of this process: `0..shards`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct ShardId(pub u16);
-
-impl ShardId {
-    /// The shard's place in a table of shards.
-    pub fn index(self) -> usize {
-        usize::from(self.0)
-    }
-}
-
-impl fmt::Display for ShardId {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}", self.0)
-    }
-}
 
 /// Identifies one connection of one shard. A reused slot gets a new generation, so a stale id never
 /// refers to another connection. Calls with a stale id do nothing.

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_ids::DirIndex;
 use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_metrics::offline::Cause;
 use ringlog_partition::datadir::several::MoveNames;
@@ -34,7 +35,12 @@ fn request_move(world: &World, path: &str, name: &str, index: i32) -> Result<(),
     let is_too_long = MoveNames::new(name, index, Uuid::ZERO).is_none();
     refuse_if(is_too_long, ErrorCode::InvalidTopicException)?;
     refuse_if(dirs.absent.iter().any(|it| it.path == path), ErrorCode::KafkaStorageError)?;
-    let dir = dirs.open.iter().position(|it| it.path == path).ok_or(ErrorCode::LogDirNotFound)?;
+    let dir = dirs
+        .open
+        .iter()
+        .position(|it| it.path == path)
+        .map(DirIndex::at)
+        .ok_or(ErrorCode::LogDirNotFound)?;
     refuse_if(dirs.open[dir].is_down(), ErrorCode::KafkaStorageError)?;
     let known = world.placed(name, index).map(|(of, _)| of);
     let present = known.ok().and_then(|of| dirs.dir_of(of));

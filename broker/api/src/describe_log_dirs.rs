@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlog_dirs::log_dirs::{LogDir, LogDirs};
+use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_metrics::status::Findings;
@@ -100,7 +101,7 @@ fn topics_by_dir(dirs: &LogDirs, asked: Vec<NamedPartition>, answers: Answers) -
     for ((name, partition_index), answer) in asked.into_iter().zip(answers) {
         let home = homes.get(TopicPartition { topic: name.id, index: partition_index });
         let (Ok(Answer::Size(extent)), Some(home)) = (answer, home) else { continue };
-        let mut add = |dir: usize, bytes, offset_lag| {
+        let mut add = |dir: DirIndex, bytes, offset_lag| {
             let partition_size = signed(bytes);
             let is_future_key = dir != home.dir;
             let partition = DescribeLogDirsPartition {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_coordinators::share::partition::{Acknowledgement, Acquired, Demand, Refusal, Verdict};
+use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::{Operation, Resource};
 use ringlog_partition::topics::Place;
@@ -265,7 +266,11 @@ fn acknowledgements(
 ///
 /// # Errors
 /// UNKNOWN_TOPIC_ID, TOPIC_AUTHORIZATION_FAILED or UNKNOWN_TOPIC_OR_PARTITION.
-pub fn shard_of(world: &World, guard: &Guard<'_>, of: TopicPartition) -> Result<usize, ErrorCode> {
+pub fn shard_of(
+    world: &World,
+    guard: &Guard<'_>,
+    of: TopicPartition,
+) -> Result<ShardId, ErrorCode> {
     let topic = world.topics.with_id(of.topic).ok_or(ErrorCode::UnknownTopicId)?;
     guard.check(Operation::Read, Resource::topic(&topic.name.name))?;
     match topic.place(of.index).ok_or(ErrorCode::UnknownTopicOrPartition)? {

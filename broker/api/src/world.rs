@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ringlog_config::{Config, ListenerId};
 use ringlog_coordinators::partition_of;
+use ringlog_ids::ShardId;
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::cluster::directories::DIRECTORY_LOST;
 use ringlog_metadata::cluster::holds::Holds;
@@ -27,7 +28,7 @@ pub struct World {
     /// The configuration.
     pub config: Config,
     /// This shard's number.
-    pub shard: usize,
+    pub shard: ShardId,
     /// The cluster's metadata.
     pub image: Arc<Image>,
     /// The location of each partition: on this shard, on another shard, or not on this broker.

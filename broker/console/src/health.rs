@@ -548,7 +548,7 @@ fn low_space(survey: &Survey) -> Vec<String> {
     let warnings = low.map(|(index, LogDirFigures { path, space, .. })| {
         let mut topics = BTreeMap::<&str, u64>::new();
         let replicas = survey.snapshots.iter().flat_map(|shard| &shard.on_low_space);
-        for replica in replicas.filter(|it| it.dir == index) {
+        for replica in replicas.filter(|it| it.dir.index() == index) {
             *topics.entry(&replica.topic.name).or_default() += replica.bytes;
         }
         let largest = match topics.into_iter().max_by_key(|(_, bytes)| *bytes) {

@@ -243,8 +243,8 @@ impl Shards {
 /// Asks every shard for a snapshot. The answers arrive in any order.
 pub(crate) fn request_snapshots(remote: &Remote<Query>, detail: Detail) -> Receiver<Snapshot> {
     let (to, answers) = channel();
-    for shard in 0..remote.shards() {
-        remote.post(ShardId(shard as u16), Query::Snapshot { detail, to: to.clone() });
+    for shard in ShardId::all(remote.shards()) {
+        remote.post(shard, Query::Snapshot { detail, to: to.clone() });
     }
     answers
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_metadata::cluster::throttle::Throttle;
@@ -179,7 +180,7 @@ impl LogDirs {
     }
 
     /// The directory of a replica, if it has one.
-    pub fn dir_of(&self, of: TopicPartition) -> Option<usize> {
+    pub fn dir_of(&self, of: TopicPartition) -> Option<DirIndex> {
         self.homes().get(of).map(|home| home.dir)
     }
 
@@ -188,11 +189,11 @@ impl LogDirs {
     pub fn choose(
         &self,
         of: TopicPartition,
-        shard: usize,
+        shard: ShardId,
         sources: ConfigSources<'_>,
-    ) -> Option<usize> {
+    ) -> Option<DirIndex> {
         let drawbacks = |dir: &LogDir| (is_cordoned(sources, &dir.path), dir.space.is_full());
-        let usable = self.open.iter().enumerate().filter(|(_, dir)| dir.takes_logs());
+        let usable = DirIndex::enumerate(&self.open).filter(|(_, dir)| dir.takes_logs());
         let usable: Vec<_> = usable.map(|(at, dir)| (drawbacks(dir), at)).collect();
         let fewest = usable.iter().min()?.0;
         let best: Vec<_> = usable.iter().filter(|it| it.0 == fewest).map(|it| it.1).collect();
@@ -203,7 +204,7 @@ impl LogDirs {
     /// The state of each directory, for `/metrics`, `/health` and the console.
     pub fn figures(&self) -> Vec<LogDirFigures> {
         let homes = self.homes();
-        let open = self.open.iter().enumerate().map(|(at, dir)| LogDirFigures {
+        let open = DirIndex::enumerate(&self.open).map(|(at, dir)| LogDirFigures {
             path: dir.path.clone(),
             problem: dir.is_down().then(|| DOWN.into()),
             replicas: homes.count(at),

@@ -15,6 +15,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use ringlog_ids::DirIndex;
+
 /// The most commits that previously idle logs may have in flight. This is half of a SATA queue,
 /// which leaves room for busy logs and reads. Other logs accumulate records meanwhile, so their
 /// writes become fewer and larger.
@@ -107,7 +109,7 @@ impl VolumeLoad {
 #[derive(Clone, Copy, Debug)]
 pub struct Ticket {
     /// The log directory whose scheduler has issued the ticket.
-    pub dir: usize,
+    pub dir: DirIndex,
     class: Class,
     units: usize,
     begun_at: Instant,
@@ -125,7 +127,7 @@ struct Account {
 
 /// One shard's queue for one log directory. It is bounded by the logs and the clients' requests.
 pub struct Scheduler<T> {
-    dir: usize,
+    dir: DirIndex,
     /// By class: requests with their arrival times, oldest first.
     waiting: [VecDeque<(Instant, T)>; CLASSES.len()],
     accounts: [Account; CLASSES.len()],
@@ -134,7 +136,7 @@ pub struct Scheduler<T> {
 
 impl<T> Scheduler<T> {
     /// An empty queue for the log directory `dir`.
-    pub fn new(dir: usize) -> Scheduler<T> {
+    pub fn new(dir: DirIndex) -> Scheduler<T> {
         let (waiting, accounts, written_at) = Default::default();
         Scheduler { dir, waiting, accounts, written_at }
     }

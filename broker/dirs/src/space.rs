@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlog_metrics::snapshot::SpaceFigures;
 use ringlog_partition::datadir::{RESERVE, SPARE};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::space::Usage;
 use ringlog_shard::fs::{DataDir, OpenMode};
 
@@ -160,7 +160,7 @@ impl DiskSpace {
 #[derive(Debug)]
 pub struct Preallocation {
     /// The log that preallocates.
-    pub slot: Key,
+    pub slot: LogKey,
     /// The log's id of the operation.
     pub id: u64,
     /// The size of the preallocation.

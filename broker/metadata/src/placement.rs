@@ -18,12 +18,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use ringlog_ids::ShardId;
 use ringlog_wire::Uuid;
 
 use crate::TopicImage;
 
 /// The owning shard of each partition of one topic, by the partition's index.
-pub type Owners = Arc<[usize]>;
+pub type Owners = Arc<[ShardId]>;
 
 /// The table that all threads of a node share. Each shard keeps a copy for routing requests.
 #[derive(Debug)]
@@ -72,7 +73,7 @@ impl Placement {
         &self,
         topic: &TopicImage,
         changed: impl IntoIterator<Item = &'a i32>,
-        is_saturated: impl Fn(usize) -> bool,
+        is_saturated: impl Fn(ShardId) -> bool,
     ) -> Owners {
         let Table { topics, replicas } = &mut *self.lock();
         let placed = topics.entry(topic.id).or_default();
@@ -81,14 +82,14 @@ impl Placement {
                 && topic.partitions.get(index).is_some_and(|it| it.replicas.contains(&self.node_id))
         };
         if placed.owners.len() < topic.partitions.len() || changed.into_iter().any(has_arrived) {
-            let saturated: Vec<_> = (0..replicas.len()).map(is_saturated).collect();
+            let saturated: Vec<_> = ShardId::all(replicas.len()).map(is_saturated).collect();
             self.extend(topic, placed, replicas, &saturated);
         }
         Arc::clone(&placed.owners)
     }
 
     /// The shard that owns a partition, or `None` if the partition is unknown or deleted.
-    pub fn shard_of(&self, topic_id: Uuid, index: i32) -> Option<usize> {
+    pub fn shard_of(&self, topic_id: Uuid, index: i32) -> Option<ShardId> {
         self.lock().topics.get(&topic_id)?.owners.get(usize::try_from(index).ok()?).copied()
     }
 
@@ -115,7 +116,9 @@ impl Placement {
     ) {
         let shards = replicas.len();
         let mut owners = published.to_vec();
-        owners.extend((owners.len()..topic.partitions.len()).map(|index| index % shards));
+        owners.extend(
+            (owners.len()..topic.partitions.len()).map(|index| ShardId::at(index % shards)),
+        );
         is_final.resize(owners.len(), false);
         let mut by_role = BTreeMap::<ReplicaRole, Vec<usize>>::new();
         let mut of_topic = vec![0usize; shards];
@@ -133,8 +136,8 @@ impl Placement {
                 alike[owners[index]] += 1;
             }
             for index in new {
-                let rank = |&it: &usize| (alike[it], of_topic[it], saturated[it], replicas[it]);
-                let shard = (0..shards).min_by_key(rank).expect("there is a shard");
+                let rank = |&it: &ShardId| (alike[it], of_topic[it], saturated[it], replicas[it]);
+                let shard = ShardId::all(shards).min_by_key(rank).expect("there is a shard");
                 owners[index] = shard;
                 is_final[index] = true;
                 for counts in [&mut alike[..], &mut of_topic, replicas] {
@@ -163,7 +166,7 @@ mod tests {
     }
 
     /// The difference between the fullest and the emptiest shard.
-    fn imbalance(shards: usize, owners: impl Iterator<Item = usize>) -> usize {
+    fn imbalance(shards: usize, owners: impl Iterator<Item = ShardId>) -> usize {
         let mut counts = vec![0; shards];
         for shard in owners {
             counts[shard] += 1;
@@ -224,8 +227,8 @@ mod tests {
     fn small_topics_go_to_the_emptiest_shard_that_is_not_saturated() {
         let placement = Placement::new(0, 3);
         let place = |id, saturated| placement.place(&topic(id, 1, 1, 1), &[], |it| it == saturated);
-        assert_eq!([1, 2, 3, 4].map(|id| place(id, 0)[0]), [1, 2, 1, 2]);
+        assert_eq!([1, 2, 3, 4].map(|id| place(id, ShardId(0))[0].index()), [1, 2, 1, 2]);
         placement.forget(Uuid(2u128.to_be_bytes()));
-        assert_eq!([5, 6, 7].map(|id| place(id, 9)[0]), [0, 0, 2]);
+        assert_eq!([5, 6, 7].map(|id| place(id, ShardId(9))[0].index()), [0, 0, 2]);
     }
 }

@@ -12,7 +12,7 @@ use ringlog_coordinators::group::{GroupSummary, TopicOffsets};
 use ringlog_coordinators::share::state::ShareKey;
 use ringlog_metadata::placement::Placement;
 use ringlog_metadata::{Image, TopicPartition};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 
 use crate::text::{Kind, Text};
 
@@ -32,7 +32,7 @@ const STATES: [&str; 7] = [
 ];
 
 /// The last group of a page: the slot of its coordinator's log, and its id.
-pub type GroupCursor = (Key, Arc<str>);
+pub type GroupCursor = (LogKey, Arc<str>);
 
 /// The high watermarks of partitions.
 pub type EndOffsets = HashMap<TopicPartition, i64>;

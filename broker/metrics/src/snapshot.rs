@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringlog_ids::DirIndex;
 use ringlog_metadata::cluster::availability::Unavailable;
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::tier::replica::Problem;
@@ -221,7 +222,7 @@ impl SpaceFigures {
 #[derive(Clone, Debug)]
 pub struct ReplicaSize {
     /// The index of its log directory.
-    pub dir: usize,
+    pub dir: DirIndex,
     /// Its topic.
     pub topic: Arc<TopicName>,
     /// Bytes of all batches.

@@ -94,7 +94,7 @@ impl<C: Copy> Rotation<C> {
     }
 
     /// Charges the last share to the turn's budget.
-    pub fn spend(&mut self, (frames, bytes): (u32, usize)) {
+    pub fn spend(&mut self, frames: u32, bytes: usize) {
         // Charge at least one frame, so that empty shares also exhaust the budget.
         self.frames += frames.max(1);
         self.bytes += bytes;
@@ -150,7 +150,7 @@ mod tests {
             rotation.begin();
             while let Some(conn) = rotation.next_turn() {
                 let (more, had) = give(conn, &mut frames);
-                rotation.spend(had);
+                rotation.spend(had.0, had.1);
                 if more {
                     rotation.push(conn);
                 }

@@ -12,13 +12,14 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use ringlog_ids::ShardId;
 use ringlog_metadata::access::Subject;
 use ringlog_metadata::names::TOPIC_NAME_BYTES_MAX;
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
 use crate::replica::TopicName;
-use crate::slab::{Key, Slab};
+use crate::slab::{FetchKey, SessionKey, Slab, next_key};
 
 /// The most fetch sessions that one shard caches (`max.incremental.fetch.session.cache.slots`).
 pub const SESSIONS_MAX: usize = 1000;
@@ -142,7 +143,7 @@ pub struct FetchSession {
     /// The memory of `topics` and `entries`. The slots of forgotten partitions stay allocated.
     bytes: usize,
     /// The fetch request that is in progress on this session, if any.
-    pub waiting: Option<Key>,
+    pub waiting: Option<FetchKey>,
     /// The only client that may use the session, if the broker has an authorizer.
     pub subject: Option<Subject>,
 }
@@ -263,8 +264,8 @@ impl FetchSession {
 /// The sessions of a shard.
 #[derive(Debug)]
 pub struct Sessions {
-    table: Slab<FetchSession>,
-    by_id: HashMap<i32, Key>,
+    table: Slab<SessionKey, FetchSession>,
+    by_id: HashMap<i32, SessionKey>,
     /// The memory of all sessions.
     bytes: usize,
     sessions_max: usize,
@@ -307,12 +308,12 @@ impl Sessions {
     }
 
     /// The session with this key.
-    pub fn get(&self, key: Key) -> Option<&FetchSession> {
+    pub fn get(&self, key: SessionKey) -> Option<&FetchSession> {
         self.table.get(key)
     }
 
     /// Mutable access to the session with this key.
-    pub fn get_mut(&mut self, key: Key) -> Option<&mut FetchSession> {
+    pub fn get_mut(&mut self, key: SessionKey) -> Option<&mut FetchSession> {
         self.table.get_mut(key)
     }
 
@@ -322,10 +323,11 @@ impl Sessions {
         &mut self,
         now_ms: i64,
         draw: &mut dyn FnMut() -> u32,
-        (shard, shards): (usize, usize),
+        shard: ShardId,
+        shards: usize,
         owner: Owner,
         asked: Vec<RequestedPartition>,
-    ) -> Option<Key> {
+    ) -> Option<SessionKey> {
         let topics = asked.chunk_by(|a, b| a.0 == b.0).map(|run| topic_bytes(&run[0].1));
         let bytes = topics.sum::<usize>() + asked.len() * PARTITION_BYTES;
         if has_overlong_name(&asked)
@@ -335,7 +337,7 @@ impl Sessions {
             return None;
         }
         let id = loop {
-            let drawn = draw() as usize % (i32::MAX as usize / shards) * shards + shard;
+            let drawn = draw() as usize % (i32::MAX as usize / shards) * shards + shard.index();
             let id = i32::try_from(drawn).expect("below the largest");
             if id != 0 && !self.by_id.contains_key(&id) {
                 break id;
@@ -362,9 +364,9 @@ impl Sessions {
         Some(self.insert(session))
     }
 
-    fn insert(&mut self, session: FetchSession) -> Key {
+    fn insert(&mut self, session: FetchSession) -> SessionKey {
         self.bytes += session.bytes;
-        self.by_id.insert(session.id, Key::next_of(&mut self.table));
+        self.by_id.insert(session.id, next_key(&mut self.table));
         self.table.insert(session)
     }
 
@@ -401,7 +403,11 @@ impl Sessions {
 
     /// The sessions that may be evicted for a session of `owner`: idle sessions, and all consumers'
     /// sessions if `owner` is a follower.
-    fn yielding(&self, now_ms: i64, owner: Owner) -> impl Iterator<Item = (Key, &FetchSession)> {
+    fn yielding(
+        &self,
+        now_ms: i64,
+        owner: Owner,
+    ) -> impl Iterator<Item = (SessionKey, &FetchSession)> {
         let all = self.by_id.values().filter_map(|key| Some((*key, self.table.get(*key)?)));
         all.filter(move |(_, it)| {
             now_ms - it.used_ms > EVICT_AFTER_MS || (owner.is_follower && !it.owner.is_follower)
@@ -409,7 +415,7 @@ impl Sessions {
     }
 
     /// The least recently used session that may be evicted for a session of `owner`.
-    fn evictable(&self, now_ms: i64, owner: Owner) -> Option<Key> {
+    fn evictable(&self, now_ms: i64, owner: Owner) -> Option<SessionKey> {
         self.yielding(now_ms, owner).min_by_key(|(_, it)| (it.used_ms, it.id)).map(|(key, _)| key)
     }
 
@@ -430,13 +436,13 @@ impl Sessions {
         true
     }
 
-    fn evict(&mut self, key: Key) {
+    fn evict(&mut self, key: SessionKey) {
         self.evictions += 1;
         self.remove(key);
     }
 
     /// Removes the session with this key.
-    pub fn remove(&mut self, key: Key) {
+    pub fn remove(&mut self, key: SessionKey) {
         if let Some(id) = self.table.get(key).map(FetchSession::id) {
             self.close(id);
         }
@@ -453,7 +459,7 @@ impl Sessions {
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
-    pub fn find(&self, id: i32, epoch: i32, by_id: bool) -> Result<Key, ErrorCode> {
+    pub fn find(&self, id: i32, epoch: i32, by_id: bool) -> Result<SessionKey, ErrorCode> {
         let key = self.by_id.get(&id).copied().ok_or(ErrorCode::FetchSessionIdNotFound)?;
         let session = self.table.get(key).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != epoch {
@@ -485,7 +491,7 @@ impl Sessions {
     /// session if it becomes empty or too large.
     pub fn update(
         &mut self,
-        key: Key,
+        key: SessionKey,
         now_ms: i64,
         asked: &[RequestedPartition],
         forgotten: &[(Named, i32)],
@@ -511,7 +517,7 @@ impl Sessions {
     }
 
     /// Marks a changed partition active, and returns the fetch that waits on the session.
-    pub fn activate(&mut self, key: Key, place: u32) -> Option<Key> {
+    pub fn activate(&mut self, key: SessionKey, place: u32) -> Option<FetchKey> {
         let session = self.table.get_mut(key)?;
         session.activate(place);
         session.waiting
@@ -566,11 +572,11 @@ mod tests {
         }
     }
 
-    fn create(sessions: &mut Sessions, now_ms: i64, indexes: &[i32]) -> Option<Key> {
-        sessions.create(now_ms, &mut counter(), (0, 1), CONSUMER, asked(indexes))
+    fn create(sessions: &mut Sessions, now_ms: i64, indexes: &[i32]) -> Option<SessionKey> {
+        sessions.create(now_ms, &mut counter(), ShardId(0), 1, CONSUMER, asked(indexes))
     }
 
-    fn active(sessions: &Sessions, key: Key) -> Vec<i32> {
+    fn active(sessions: &Sessions, key: SessionKey) -> Vec<i32> {
         sessions.get(key).expect("a session").active().map(|(_, entry)| entry.index).collect()
     }
 
@@ -708,7 +714,8 @@ mod tests {
         let mut sessions = Sessions::new(1, usize::MAX);
         let follower = Owner { is_follower: true, ..CONSUMER };
         create(&mut sessions, 0, &[0, 1]).expect("room");
-        let key = sessions.create(0, &mut counter(), (0, 1), follower, asked(&[0])).expect("room");
+        let key =
+            sessions.create(0, &mut counter(), ShardId(0), 1, follower, asked(&[0])).expect("room");
         assert!(sessions.update(key, 2 * EVICT_AFTER_MS, &[], &NONE));
         assert_eq!(create(&mut sessions, 2 * EVICT_AFTER_MS, &[0, 1]), None);
     }
@@ -719,7 +726,8 @@ mod tests {
         for draw in [0, 1, u32::MAX, i32::MAX as u32] {
             let mut draws = [draw, 77].into_iter();
             let mut draw = || draws.next().expect("two are enough");
-            let key = sessions.create(0, &mut draw, (2, 3), CONSUMER, asked(&[0])).expect("room");
+            let key =
+                sessions.create(0, &mut draw, ShardId(2), 3, CONSUMER, asked(&[0])).expect("room");
             let id = sessions.get(key).unwrap().id();
             assert!(id > 0 && id % 3 == 2, "{id}");
         }

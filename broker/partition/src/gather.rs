@@ -9,7 +9,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::slab::{Key, Slab};
+use ringlog_ids::ShardId;
+use slotmap::Key;
+
+use crate::slab::{Slab, next_key};
 
 /// The shortest time between two searches for overdue requests. A search visits every request, so
 /// this bounds its cost. A request can be reported this much after its deadline.
@@ -17,7 +20,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The entries of a request that other shards own, grouped by shard. Each group is one part.
 #[derive(Debug)]
-pub struct ByShard<E>(Vec<(usize, Vec<E>)>);
+pub struct ByShard<E>(Vec<(ShardId, Vec<E>)>);
 
 impl<E> Default for ByShard<E> {
     fn default() -> ByShard<E> {
@@ -27,7 +30,7 @@ impl<E> Default for ByShard<E> {
 
 impl<E> ByShard<E> {
     /// Adds an entry to the group of `shard`. A group keeps the order of its entries.
-    pub fn push(&mut self, shard: usize, entry: E) {
+    pub fn push(&mut self, shard: ShardId, entry: E) {
         match self.0.iter_mut().find(|(other, _)| *other == shard) {
             Some((_, entries)) => entries.push(entry),
             None => self.0.push((shard, vec![entry])),
@@ -40,7 +43,7 @@ impl<E> ByShard<E> {
     }
 
     /// Each shard with its entries.
-    pub fn into_groups(self) -> impl Iterator<Item = (usize, Vec<E>)> {
+    pub fn into_groups(self) -> impl Iterator<Item = (ShardId, Vec<E>)> {
         self.0.into_iter()
     }
 }
@@ -54,31 +57,31 @@ struct Gather<T> {
 
 /// The requests of one kind that wait for their parts.
 #[derive(Debug)]
-pub struct Gathers<T> {
-    gathers: Slab<Gather<T>>,
+pub struct Gathers<K: Key, T> {
+    gathers: Slab<K, Gather<T>>,
     /// No request is overdue before this time. The request that set it may be gone.
     search_at: Option<Instant>,
 }
 
-impl<T> Default for Gathers<T> {
-    fn default() -> Gathers<T> {
+impl<K: Key, T> Default for Gathers<K, T> {
+    fn default() -> Gathers<K, T> {
         Gathers { gathers: Slab::default(), search_at: None }
     }
 }
 
-impl<T> Gathers<T> {
+impl<K: Key, T> Gathers<K, T> {
     /// The key that the next [`Gathers::insert`] returns.
-    pub fn next_key(&mut self) -> Key {
-        Key::next_of(&mut self.gathers)
+    pub fn next_key(&mut self) -> K {
+        next_key(&mut self.gathers)
     }
 
     /// Stores a request that has no open parts and no deadline yet.
-    pub fn insert(&mut self, request: T) -> Key {
+    pub fn insert(&mut self, request: T) -> K {
         self.gathers.insert(Gather { request, open_parts: 0, deadline: None })
     }
 
     /// Adds `count` open parts to a request.
-    pub fn add_parts(&mut self, key: Key, count: usize) {
+    pub fn add_parts(&mut self, key: K, count: usize) {
         if let Some(gather) = self.gathers.get_mut(key) {
             gather.open_parts += count;
         }
@@ -86,14 +89,14 @@ impl<T> Gathers<T> {
 
     /// Sets the time until which a request waits for its open parts. The deadline is forgotten when
     /// the last of them is done.
-    pub fn set_deadline(&mut self, key: Key, deadline: Instant) {
+    pub fn set_deadline(&mut self, key: K, deadline: Instant) {
         let Some(gather) = self.gathers.get_mut(key) else { return };
         gather.deadline = Some(deadline);
         self.search_at = Some(self.search_at.map_or(deadline, |at| at.min(deadline)));
     }
 
     /// Counts one part as done. Returns whether it was the last open part of a stored request.
-    pub fn part_done(&mut self, key: Key) -> bool {
+    pub fn part_done(&mut self, key: K) -> bool {
         let Some(gather) = self.gathers.get_mut(key) else { return false };
         gather.open_parts = gather.open_parts.checked_sub(1).expect("a part is done only once");
         if gather.open_parts == 0 {
@@ -103,7 +106,7 @@ impl<T> Gathers<T> {
     }
 
     /// Whether the request is stored and has no open part.
-    pub fn is_complete(&self, key: Key) -> bool {
+    pub fn is_complete(&self, key: K) -> bool {
         self.gathers.get(key).is_some_and(|gather| gather.open_parts == 0)
     }
 
@@ -113,11 +116,11 @@ impl<T> Gathers<T> {
     }
 
     /// The requests whose deadline has passed. Each is reported once; the caller removes it.
-    pub fn overdue(&mut self, now: Instant) -> Vec<Key> {
+    pub fn overdue(&mut self, now: Instant) -> Vec<K> {
         if self.search_at.is_none_or(|at| now < at) {
             return Vec::new();
         }
-        let mut keys: Vec<Key> = self.gathers.keys().collect();
+        let mut keys: Vec<K> = self.gathers.keys().collect();
         let mut earliest = None;
         keys.retain(|key| {
             let deadline = &mut self.gathers.get_mut(*key).expect("it is listed").deadline;
@@ -130,22 +133,22 @@ impl<T> Gathers<T> {
     }
 
     /// The request, unless it was removed.
-    pub fn get(&self, key: Key) -> Option<&T> {
+    pub fn get(&self, key: K) -> Option<&T> {
         self.gathers.get(key).map(|gather| &gather.request)
     }
 
     /// Mutable access to the request, unless it was removed.
-    pub fn get_mut(&mut self, key: Key) -> Option<&mut T> {
+    pub fn get_mut(&mut self, key: K) -> Option<&mut T> {
         self.gathers.get_mut(key).map(|gather| &mut gather.request)
     }
 
     /// Removes a request, with or without open parts.
-    pub fn remove(&mut self, key: Key) -> Option<T> {
+    pub fn remove(&mut self, key: K) -> Option<T> {
         self.gathers.remove(key).map(|gather| gather.request)
     }
 
     /// The keys of the requests that satisfy `filter`.
-    pub fn keys_where(&self, filter: impl Fn(&T) -> bool) -> Vec<Key> {
+    pub fn keys_where(&self, filter: impl Fn(&T) -> bool) -> Vec<K> {
         let keys = self.gathers.keys().take(self.gathers.len());
         keys.filter(|key| self.get(*key).is_some_and(&filter)).collect()
     }
@@ -165,7 +168,7 @@ mod tests {
     fn a_request_ends_with_its_last_part_or_at_its_deadline() {
         let start = Instant::now();
         let second = Duration::from_secs(1);
-        let mut gathers = Gathers::default();
+        let mut gathers = Gathers::<crate::slab::FetchKey, _>::default();
         let [quick, slow, slower] = [1, 2, 3].map(|seconds| {
             let key = gathers.insert(());
             gathers.add_parts(key, 2);

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use follower::Follower;
 pub use follower::{FetchPosition, FollowerError, WRITE_WAIT_MAX};
 pub use leader::{FollowerFetch, IsrChange, Leader, Replica};
+use ringlog_ids::ShardId;
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{Isolation, PartitionImage};
@@ -46,7 +47,9 @@ use ringlog_wire::error::ErrorCode;
 pub use verification::{Claim, Guard, VERIFICATIONS_MAX, Verifications};
 
 use crate::datadir::homes::Extent;
-use crate::slab::Key;
+use crate::slab::{
+    FetchKey, PartitionCallKey, ProduceKey, SessionKey, VerificationKey, is_later, place_of,
+};
 use crate::tier::replica::Tier;
 
 /// A topic's name and id.
@@ -97,24 +100,22 @@ pub enum Acks {
     All,
 }
 
-/// The kind of request that waits for an acknowledgement.
+/// The request that waits for an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitsFor {
     /// A part of a Produce request.
-    Produce,
+    Produce(ProduceKey),
     /// A transaction marker, requested by this shard.
-    Marker,
+    Marker(PartitionCallKey),
 }
 
 /// A write that waits to be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Waiter {
-    /// The kind of request.
+    /// The request.
     pub what: WaitsFor,
     /// The shard on which the request waits.
-    pub shard: usize,
-    /// The request's key on that shard.
-    pub request: Key,
+    pub shard: ShardId,
     /// The partition's index among the entries of that request.
     pub entry: u32,
     /// The offset of the first record of the write.
@@ -127,18 +128,18 @@ pub struct Waiter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watcher {
     /// The shard on which the fetch waits.
-    pub shard: usize,
+    pub shard: ShardId,
     /// The request's key on that shard.
-    pub request: Key,
+    pub request: FetchKey,
 }
 
 /// An entry of a fetch session, to be marked as changed when the partition changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionWatcher {
     /// The shard that has the session.
-    pub shard: usize,
+    pub shard: ShardId,
     /// The session's key on that shard.
-    pub session: Key,
+    pub session: SessionKey,
     /// The partition's slot in the session.
     pub place: u32,
 }
@@ -359,7 +360,7 @@ impl<M: Memory> Partition<M> {
     }
 
     /// The verification request in flight for this producer and the claim of `guard`, if any.
-    pub fn verifying(&self, producer: (i64, i16), guard: Guard) -> Option<Key> {
+    pub fn verifying(&self, producer: (i64, i16), guard: Guard) -> Option<VerificationKey> {
         self.verifications.in_flight(producer, guard)
     }
 
@@ -369,7 +370,12 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Records the verification request in flight under `guard`; `None` once it is answered.
-    pub fn set_verifying(&mut self, producer: (i64, i16), guard: Guard, request: Option<Key>) {
+    pub fn set_verifying(
+        &mut self,
+        producer: (i64, i16),
+        guard: Guard,
+        request: Option<VerificationKey>,
+    ) {
         self.verifications.set_in_flight(producer, guard, request);
     }
 
@@ -575,11 +581,11 @@ impl<M: Memory> Partition<M> {
     pub fn watch(&mut self, watcher: Watcher) {
         // A fetch that reuses the slot of an earlier one replaces its watcher.
         let same = |other: &&mut Watcher| {
-            other.shard == watcher.shard && other.request.place() == watcher.request.place()
+            other.shard == watcher.shard && place_of(other.request) == place_of(watcher.request)
         };
         match self.watchers.iter_mut().find(same) {
             // A delayed message from the earlier fetch.
-            Some(other) if other.request.is_later_than(watcher.request) => {}
+            Some(other) if is_later(other.request, watcher.request) => {}
             Some(other) => *other = watcher,
             None => self.watchers.push(watcher),
         }
@@ -589,10 +595,10 @@ impl<M: Memory> Partition<M> {
     /// session ignores the notification, and one that reuses its slot replaces the watcher.
     pub fn watch_session(&mut self, watcher: SessionWatcher) {
         let same = |other: &&mut SessionWatcher| {
-            other.shard == watcher.shard && other.session.place() == watcher.session.place()
+            other.shard == watcher.shard && place_of(other.session) == place_of(watcher.session)
         };
         match self.session_watchers.iter_mut().find(same) {
-            Some(other) if other.session.is_later_than(watcher.session) => {}
+            Some(other) if is_later(other.session, watcher.session) => {}
             Some(other) => *other = watcher,
             None => self.session_watchers.push(watcher),
         }
@@ -627,7 +633,7 @@ impl<M: Memory> Partition<M> {
             // Fail waiting markers: they have no timeout, and their coordinator may have other
             // markers to retry.
             self.all_waiters.retain(|&(_, waiter)| {
-                let is_marker = waiter.what == WaitsFor::Marker;
+                let is_marker = matches!(waiter.what, WaitsFor::Marker(_));
                 out.acknowledged
                     .extend(is_marker.then_some((waiter, ErrorCode::NotEnoughReplicasAfterAppend)));
                 !is_marker

@@ -6,24 +6,25 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ringlog_ids::ShardId;
 use ringlog_metadata::names::TOPIC_NAME_BYTES_MAX;
 use ringlog_wire::{ErrorCode, Uuid};
 use rustc_hash::FxHashMap;
 
 use crate::replica::TopicName;
-use crate::slab::Key;
+use crate::slab::LogKey;
 
 /// Where a partition is, seen from this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// The shard with this index owns the partition.
-    OtherShard(usize),
+    OtherShard(ShardId),
     /// This shard owns the partition, and its log is being opened.
     Opening,
     /// This shard owns the partition, and this node leads it. The key identifies its log.
-    Leader(Key),
+    Leader(LogKey),
     /// This shard owns the partition, but this node does not lead it. The key identifies its log.
-    Follower(Key),
+    Follower(LogKey),
     /// The partition maps to this shard, but this node has no replica of it.
     NoReplica,
     /// This shard owns the partition, but its log could not be opened.

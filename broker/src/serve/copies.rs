@@ -7,6 +7,7 @@ use std::path::Path;
 
 use ringlog_config::{Config, random_uuid};
 use ringlog_dirs::log_dirs::LogDir;
+use ringlog_ids::DirIndex;
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_partition::datadir::several::{Listed, MoveNames};
 use ringlog_partition::datadir::{self, Found, Step};
@@ -61,7 +62,7 @@ fn topic_ids(data: &DataDir, found: &Found) -> Result<BTreeMap<String, Uuid>, St
 #[derive(Default)]
 pub(super) struct Settled {
     /// The moves that begin again, each with its target.
-    pub resumed: Vec<(TopicPartition, usize)>,
+    pub resumed: Vec<(TopicPartition, DirIndex)>,
     /// The replicas of which there is only a copy, which may be incomplete. They stay offline.
     pub unproven: BTreeSet<String>,
 }
@@ -95,7 +96,9 @@ pub(super) fn settle(
                 let given_up = names.given_up(random_uuid());
                 rename(dir, &future, &given_up)?;
                 listings[target].found.deleted.push(given_up);
-                settled.resumed.extend(own.filter(|_| has_log).map(|of| (of, target)));
+                settled
+                    .resumed
+                    .extend(own.filter(|_| has_log).map(|of| (of, DirIndex::at(target))));
             } else if own.is_some_and(|of| id.is_none_or(|id| id == of.topic)) {
                 let what = "a replica stays offline, because only a copy of it was found, which \
                             may be incomplete. To use the copy, give it the replica's name and \

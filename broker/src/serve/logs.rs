@@ -12,6 +12,7 @@ use ringlog_dirs::blocking::carry_out;
 use ringlog_dirs::deleted_dirs::DeletedDirs;
 use ringlog_dirs::log_dirs::{Growth, LogDir, LogDirs};
 use ringlog_dirs::space::DiskSpace;
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::placement::Placement;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Image, TopicPartition, ids};
@@ -142,7 +143,7 @@ pub(super) fn open(
     is_intact &= opened.iter().all(|log| has_all_records(log, image));
     report_epochs_ahead(&opened, image);
     let mut ends = Vec::new();
-    for (at, (dir, it)) in dirs.open.iter().zip(&recovered).enumerate() {
+    for (at, (dir, it)) in DirIndex::enumerate(dirs.open.iter().zip(&recovered)) {
         let here = opened.iter().filter(|log| log.dir == Some(at));
         ends.extend(write_recovery_points(&dir.data, &it.root, image, here).map_err(in_dir(dir))?);
         dir.space.measure(false);
@@ -289,10 +290,10 @@ fn give_homes(
     dirs: &LogDirs,
     recovered: &mut [Recovered],
     image: &Image,
-    shard_of: impl Fn(TopicPartition) -> usize,
+    shard_of: impl Fn(TopicPartition) -> ShardId,
     may_create: impl Fn(&LivePartition) -> bool,
 ) -> Vec<OpenedLog> {
-    for (dir, it) in recovered.iter().enumerate() {
+    for (dir, it) in DirIndex::enumerate(recovered.iter()) {
         for of in it.live.iter().filter(|live| live.exists).map(partition_of) {
             dirs.homes().insert(of, dir, shard_of(of));
         }
@@ -362,7 +363,7 @@ fn open_logs(
     progress: &Progress<'_>,
 ) -> Result<Vec<OpenedLog>, String> {
     let mut work = Vec::new();
-    for (dir, (LogDir { data, .. }, it)) in dirs.open.iter().zip(recovered).enumerate() {
+    for (dir, (LogDir { data, .. }, it)) in DirIndex::enumerate(dirs.open.iter().zip(recovered)) {
         let own = it.live.iter().filter(|live| dirs.dir_of(partition_of(live)) == Some(dir));
         for (rank, live) in own.enumerate() {
             let is_tiered = inspect::is_tiered(data, image, live, config.has_bucket())?;
@@ -373,7 +374,7 @@ fn open_logs(
     work.sort_by_key(|(_, (rank, ..))| *rank);
     let one = LookBack::default();
     let bytes_max = one.bytes_max.min(LOOK_BACK_BYTES_MAX / work.len().max(1) as u64);
-    let open = |disk: &mut CountingDisk<'_>, (_, dir, live, is_tiered): (usize, usize, _, _)| {
+    let open = |disk: &mut CountingDisk<'_>, (_, dir, live, is_tiered): (usize, DirIndex, _, _)| {
         let look_back = LookBack { bytes_max, ..one };
         open_log(config, disk, image, (dir, &recovered[dir]), look_back, live, is_tiered)
     };
@@ -482,7 +483,7 @@ fn open_log(
     config: &Config,
     disk: &mut CountingDisk<'_>,
     image: &Image,
-    (dir, Recovered { root, histories, replayed, .. }): (usize, &Recovered),
+    (dir, Recovered { root, histories, replayed, .. }): (DirIndex, &Recovered),
     look_back: LookBack<'_>,
     live: &LivePartition,
     is_tiered: bool,

@@ -275,7 +275,7 @@ impl Inbound {
         self.rotation.begin();
         while let Some((conn, size)) = self.rotation.next_turn() {
             frames.extend(self.take_frame(core, conn, size));
-            self.rotation.spend((1, size));
+            self.rotation.spend(1, size);
         }
         let stashed = core.stashed_bytes();
         self.nodes.resume(core, 0);

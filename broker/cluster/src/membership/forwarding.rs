@@ -15,7 +15,7 @@ use ringlog_api::outcome::Wrapped;
 use ringlog_metadata::cluster::fair_queue::FairQueue;
 use ringlog_net::link::Link;
 use ringlog_net::resolver::Resolver;
-use ringlog_shard::{Remote, ShardId};
+use ringlog_shard::Remote;
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
 use ringlog_wire::api::envelope::{self, EnvelopeResponse};
 use ringlog_wire::message::Message as _;
@@ -61,7 +61,7 @@ pub struct Forwarding {
 
 fn answer(shards: &Remote<Notice>, request: Forward, result: Result<Vec<u8>, Failure>) {
     let Forward { shard, key, wrapped } = request;
-    shards.post(ShardId(shard as u16), Notice::Forwarded(key, Box::new(wrapped.envelope), result));
+    shards.post(shard, Notice::Forwarded(key, Box::new(wrapped.envelope), result));
 }
 
 /// Turns the response to a [`Wrapped::own`] request into that of an envelope.

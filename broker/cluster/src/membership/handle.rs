@@ -9,6 +9,7 @@ use std::time::Duration;
 use ringlog_api::outcome::{Failure, Wrapped};
 use ringlog_config::cluster::ClusterConfig;
 use ringlog_dirs::log_dirs::LogDirs;
+use ringlog_ids::DirIndex;
 use ringlog_metadata::cluster::holds::Holds;
 use ringlog_metadata::cluster::throttle::Throttle;
 use ringlog_metadata::placement::Placement;
@@ -17,7 +18,7 @@ use ringlog_metrics::offline::Offline;
 use ringlog_net::own_controller::{BrokerMessage, OwnController};
 use ringlog_net::resolver::Resolver;
 use ringlog_partition::replica::IsrChange;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::ForwardKey;
 use ringlog_shard::{Remote, ShardId};
 use ringlog_wire::api::broker_heartbeat::{LogEnd, PartitionUsage};
 use ringlog_wire::api::envelope::EnvelopeRequest;
@@ -31,9 +32,9 @@ pub type MembershipCore = ringlog_shard::Core<MembershipMessage>;
 /// A client's request on its way to the controller.
 pub struct Forward {
     /// The shard that has the client's connection.
-    pub shard: usize,
+    pub shard: ShardId,
     /// The key under which that shard waits for the response.
-    pub key: Key,
+    pub key: ForwardKey,
     /// The request in its envelope.
     pub wrapped: Wrapped,
 }
@@ -51,7 +52,7 @@ pub enum Notice {
     /// The controller has refused a leader's proposal.
     IsrChangeRefused(TopicPartition, IsrChange),
     /// The request that was forwarded under this key, and the controller's response to it.
-    Forwarded(Key, Box<EnvelopeRequest>, Result<Vec<u8>, Failure>),
+    Forwarded(ForwardKey, Box<EnvelopeRequest>, Result<Vec<u8>, Failure>),
     /// Write what is dirty, close the logs, and stop.
     Stop,
 }
@@ -78,10 +79,10 @@ pub enum MembershipMessage {
         /// A shard's number, or else it is the probe of the disk.
         source: usize,
         /// The log directory.
-        dir: usize,
+        dir: DirIndex,
     },
     /// The probe of this log directory has met an error of the disk.
-    ProbeFailed(usize, std::io::Error),
+    ProbeFailed(DirIndex, std::io::Error),
     /// A replica is in another log directory now.
     Moved(TopicPartition),
     /// A leader proposes a new ISR.
@@ -91,12 +92,12 @@ pub enum MembershipMessage {
     /// What the controller needs to know about a shard to balance the cluster.
     Usage {
         /// The shard's number.
-        shard: usize,
+        shard: ShardId,
         /// The partitions that it leads.
         partitions: Vec<PartitionUsage>,
     },
     /// This shard needs a block of producer ids.
-    WantProducerIds(usize),
+    WantProducerIds(ShardId),
     /// A client's request for the controller.
     Forward(Forward),
     /// The helper thread has written the file of the survey.

@@ -113,8 +113,8 @@ impl Shards {
     }
 
     fn broadcast(&self, notice: impl Fn() -> Notice) {
-        for it in 0..self.remote.shards() {
-            self.remote.post(ShardId(it as u16), notice());
+        for it in ShardId::all(self.remote.shards()) {
+            self.remote.post(it, notice());
         }
     }
 
@@ -356,7 +356,7 @@ impl MembershipThread {
     }
 
     /// Takes a shard's part of the report for a controller that balances the cluster.
-    fn measured(&mut self, shard: usize, partitions: Vec<PartitionUsage>) {
+    fn measured(&mut self, shard: ShardId, partitions: Vec<PartitionUsage>) {
         let Some(shards) = &mut self.shards else { return };
         let disks = shards.disks(&self.membership);
         if let Some(report) = shards.usage.add(shard, self.start.shards, partitions, disks) {

@@ -4,11 +4,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use ringlog_ids::ShardId;
 use ringlog_metadata::placement::Placement;
 use ringlog_net::link::{Link, Response};
 use ringlog_net::resolver::Resolver;
 use ringlog_partition::replica::isr_changes::IsrChanges;
-use ringlog_shard::{Remote, ShardId};
+use ringlog_shard::Remote;
 use ringlog_wire::api::allocate_producer_ids::{
     self, AllocateProducerIdsRequest, AllocateProducerIdsResponse,
 };
@@ -28,7 +29,7 @@ pub struct Requests {
     pub link: Link,
     pub isr_changes: IsrChanges,
     /// The shards that wait for a block of producer ids.
-    pub wanting_ids: VecDeque<usize>,
+    pub wanting_ids: VecDeque<ShardId>,
     pub directories: Vec<Directory>,
     /// The API key of the last request, so that the APIs are served round-robin.
     last_api: i16,
@@ -112,7 +113,7 @@ impl Requests {
                 let is_done = refused.is_empty() && !self.isr_changes.has_unanswered();
                 for (of, change) in refused {
                     let Some(shard) = placement.shard_of(of.topic, of.index) else { continue };
-                    shards.post(ShardId(shard as u16), Notice::IsrChangeRefused(of, change));
+                    shards.post(shard, Notice::IsrChangeRefused(of, change));
                 }
                 return is_done.then_some(());
             }
@@ -124,7 +125,7 @@ impl Requests {
                     .checked_add(count)
                     .filter(|_| block.error_code.is_none() && first >= 0)?;
                 let shard = self.wanting_ids.pop_front()?;
-                shards.post(ShardId(shard as u16), Notice::ProducerIds(first..end));
+                shards.post(shard, Notice::ProducerIds(first..end));
             }
             // Directories are reported until the metadata shows them.
             _ => {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ringlog_dirs::blocking::disk_error;
 use ringlog_dirs::log_dirs::{DOWN, LogDirs};
+use ringlog_ids::DirIndex;
 use ringlog_metadata::Image;
 use ringlog_metadata::cluster::directories::FitBrokers;
 use ringlog_metadata::cluster::fitness::{Fitness, Symptoms};
@@ -78,13 +79,13 @@ impl Watchdog {
     }
 
     /// Takes a pulse from a shard or from a probe.
-    pub fn pulse(&mut self, source: usize, dir: usize) {
+    pub fn pulse(&mut self, source: usize, dir: DirIndex) {
         self.disks[dir].symptoms.pulse(source);
         self.disks[dir].is_probing &= source != self.probe;
     }
 
     /// A probe has met an error of the disk.
-    pub fn probe_failed(&mut self, dirs: &LogDirs, dir: usize, error: &io::Error) {
+    pub fn probe_failed(&mut self, dirs: &LogDirs, dir: DirIndex, error: &io::Error) {
         self.disks[dir].is_probing = false;
         if self.disks[dir].symptoms.error(self.probe) {
             tracing::warn!(dir = dirs.open[dir].path, %error, "a probe of the disk has failed");
@@ -98,12 +99,12 @@ impl Watchdog {
         core: &mut MembershipCore,
         dirs: &Arc<LogDirs>,
         image: &Image,
-        full: &BTreeSet<usize>,
+        full: &BTreeSet<DirIndex>,
     ) {
         let before = self.fitness();
         // An idle broker writes nothing if no other broker or disk could take its place.
         let writes = image.brokers.len() > 1 || dirs.are_several();
-        for (dir, (disk, log_dir)) in self.disks.iter_mut().zip(&dirs.open).enumerate() {
+        for (dir, (disk, log_dir)) in DirIndex::enumerate(self.disks.iter_mut().zip(&dirs.open)) {
             disk.fitness = disk.symptoms.tick(log_dir.space.is_full() || full.contains(&dir));
             log_dir.set_fit(disk.fitness == Fitness::Fit);
             // Without the probe, a disk that has nothing to write would look fit.

@@ -43,8 +43,8 @@ impl Sampler {
     pub async fn sample(&mut self, remote: &Remote<Query>, clocks: Clocks) -> Option<Sample> {
         let (to, answers) = channel();
         let now = (clocks.now)();
-        for shard in 0..remote.shards() {
-            remote.post(ShardId(shard as u16), Query::Totals(to.clone()));
+        for shard in ShardId::all(remote.shards()) {
+            remote.post(shard, Query::Totals(to.clone()));
         }
         let mut new = Vec::new();
         for _ in 0..LOOKS_MAX {

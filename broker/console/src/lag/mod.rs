@@ -128,7 +128,7 @@ impl Collector {
         // A group can appear twice if its coordinator is reloaded between two pages.
         let mut by_id = BTreeMap::new();
         let mut metadata = None;
-        for shard in 0..remote.shards() {
+        for shard in ShardId::all(remote.shards()) {
             let mut after = None;
             loop {
                 let page = ask(remote, shard, |to| GroupQuery::Groups(after.take(), to))?;
@@ -159,7 +159,7 @@ impl Collector {
         placement: &Placement,
         wanted: &BTreeSet<TopicPartition>,
     ) -> Option<EndOffsets> {
-        let mut by_shard: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+        let mut by_shard: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
         let mut by_broker: BTreeMap<i32, Vec<_>> = BTreeMap::new();
         for &of in wanted {
             match image.partition(of.topic, of.index).map(|partition| partition.leader) {
@@ -200,10 +200,10 @@ fn partitions_of(groups: &[GroupSummary]) -> BTreeSet<TopicPartition> {
 /// Asks one shard and waits for its answer.
 fn ask<T>(
     remote: &Remote<Query>,
-    shard: usize,
+    shard: ShardId,
     query: impl FnOnce(Sender<T>) -> GroupQuery,
 ) -> Option<T> {
     let (to, answer) = channel();
-    remote.post(ShardId(shard as u16), Query::Groups(Box::new(query(to))));
+    remote.post(shard, Query::Groups(Box::new(query(to))));
     answer.recv_timeout(SHARD_TIMEOUT).ok()
 }

@@ -66,10 +66,12 @@ fn keys_of(group: &GroupSummary) -> impl Iterator<Item = ShareKey> {
 /// Asks for one piece at a time, through each shard in turn.
 fn ask(remote: &Remote<Query>, wanted: &[ShareKey]) -> Progress {
     let mut found = Progress::new();
-    for (shard, piece) in (0..remote.shards()).cycle().zip(wanted.chunks(PARTITIONS_PER_QUESTION)) {
+    for (shard, piece) in
+        (ShardId::all(remote.shards())).cycle().zip(wanted.chunks(PARTITIONS_PER_QUESTION))
+    {
         let (to, answers) = channel();
         let query = GroupQuery::Shares(piece.to_vec(), to);
-        remote.post(ShardId(shard as u16), Query::Groups(Box::new(query)));
+        remote.post(shard, Query::Groups(Box::new(query)));
         loop {
             match answers.recv_timeout(TIMEOUT) {
                 Ok(answer) => found.extend([answer]),

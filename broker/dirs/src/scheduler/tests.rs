@@ -16,7 +16,11 @@ struct Bench {
 
 impl Bench {
     fn new() -> Bench {
-        Bench { queue: Scheduler::new(0), volume: VolumeLoad::default(), now: Instant::now() }
+        Bench {
+            queue: Scheduler::new(DirIndex::FIRST),
+            volume: VolumeLoad::default(),
+            now: Instant::now(),
+        }
     }
 
     fn push(&mut self, class: Class) {

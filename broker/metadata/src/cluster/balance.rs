@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use ringlog_ids::ShardId;
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 
 use crate::Image;
@@ -188,14 +189,14 @@ impl Disks {
 /// Puts a broker's report together from those of its shards.
 #[derive(Debug, Default)]
 pub struct Collector {
-    by_shard: BTreeMap<usize, Vec<PartitionUsage>>,
+    by_shard: BTreeMap<ShardId, Vec<PartitionUsage>>,
 }
 
 impl Collector {
     /// Notes the partitions of a shard. Once all `shards` have reported, it returns the report.
     pub fn add(
         &mut self,
-        shard: usize,
+        shard: ShardId,
         shards: usize,
         partitions: Vec<PartitionUsage>,
         disks: Option<Disks>,

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use ringlog_ids::DirIndex;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::assign_replicas_to_dirs::{Directory, Partition, Topic};
 
@@ -210,7 +211,7 @@ impl Directories {
         now_ms: i64,
         sources: ConfigSources<'_>,
         is_offline: impl Fn(TopicPartition) -> bool,
-        dir_of: impl Fn(TopicPartition) -> Option<usize>,
+        dir_of: impl Fn(TopicPartition) -> Option<DirIndex>,
     ) -> Vec<Directory> {
         let image = sources.image;
         let mut here = Vec::new();

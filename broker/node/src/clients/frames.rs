@@ -334,7 +334,8 @@ impl Clients {
             }
             self.unstall(cx, parts, conn);
             let had = self.sessions.get_mut(&conn).map(|session| session.share.renew());
-            self.rotation.spend(had.unwrap_or_default());
+            let (frames, bytes) = had.unwrap_or_default();
+            self.rotation.spend(frames, bytes);
         }
         while let Some(conn) = self.pacing.resume() {
             self.unstall(cx, parts, conn);

@@ -13,7 +13,7 @@
 
 use ringlog_metadata::access::{Operation, Resource};
 use ringlog_net::session::LandedPart;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, CHUNK_SIZES, Landing};
@@ -43,7 +43,7 @@ struct Plan<'a> {
     part_bytes: usize,
     after_bytes: usize,
     /// The log that may adopt the part. Without one, the part is the whole body.
-    slot: Option<Key>,
+    slot: Option<LogKey>,
 }
 
 impl Clients {

@@ -18,6 +18,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use ringlog_config::{Config, ListenerId};
+use ringlog_ids::ShardId;
 use ringlog_metrics::Refused;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::snapshot::ConnectionFigures;
@@ -212,7 +213,7 @@ impl Clients {
         self.close_idle_connections(cx);
         self.review_output(cx);
         self.close_slow_writers(cx);
-        if cx.world.shard == 0 {
+        if cx.world.shard == ShardId::FIRST {
             cx.shared.buckets().sweep(cx.core.steady_ms());
         }
     }

@@ -1,8 +1,8 @@
 //! Bounds the memory of the responses that a shard's clients have not read yet.
 //!
-//! Records do not count here, because [`crate::memory::readers`] bounds them. A response's size is known
-//! only once it exists, and making requests wait for room would let one client stop all others. So
-//! the shard closes connections of the client that holds most.
+//! Records do not count here, because [`crate::memory::readers`] bounds them. A response's size is
+//! known only once it exists, and making requests wait for room would let one client stop all
+//! others. So the shard closes connections of the client that holds most.
 //!
 //! Invariant: apart from the connection that holds most, and from those that hold at most
 //! [`OUTPUT_SMALL`], the connections exceed the budget by at most 1/32 of the shard's memory.

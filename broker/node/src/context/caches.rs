@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 
 use crate::context::Context;
 use crate::context::logs::Hosted;
@@ -78,7 +78,7 @@ pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
 }
 
 /// Counts `bytes` of indexes that a read has loaded for the log in `slot`.
-pub fn index_loaded(cx: &mut Context<'_>, slot: Key, bytes: usize) {
+pub fn index_loaded(cx: &mut Context<'_>, slot: LogKey, bytes: usize) {
     cx.logs.index_bytes += bytes;
     if cx.logs.index_bytes > cx.account.limit(Use::Indexes) {
         evict_indexes(cx, Some(slot));
@@ -93,7 +93,7 @@ pub fn limit_indexes(cx: &mut Context<'_>) {
     if cx.logs.index_bytes <= allowed || cx.world.stopping {
         return;
     }
-    let size = |(slot, it): (Key, &Hosted)| (slot, it.partition.log.active_index_bytes());
+    let size = |(slot, it): (LogKey, &Hosted)| (slot, it.partition.log.active_index_bytes());
     let mut active: Vec<_> = partitions(cx).map(size).collect();
     let mut total: usize = active.iter().map(|(_, bytes)| bytes).sum();
     active.sort_by_key(|(_, bytes)| Reverse(*bytes));
@@ -109,7 +109,7 @@ pub fn limit_indexes(cx: &mut Context<'_>) {
 
 /// Counts all indexes. Beyond the budget, drops those of closed segments, beginning with the log
 /// that was least recently read from the disk.
-fn evict_indexes(cx: &mut Context<'_>, spared: Option<Key>) {
+fn evict_indexes(cx: &mut Context<'_>, spared: Option<LogKey>) {
     let budget = cx.account.limit(Use::Indexes);
     let mut total: usize = partitions(cx).map(|(_, it)| it.partition.log.index_bytes()).sum();
     if total > budget {
@@ -126,7 +126,7 @@ fn evict_indexes(cx: &mut Context<'_>, spared: Option<Key>) {
     cx.logs.index_bytes = total;
 }
 
-fn partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (Key, &'a Hosted)> {
+fn partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (LogKey, &'a Hosted)> {
     let logs = &*cx.logs;
     logs.keys().filter_map(|slot| Some((slot, logs.get(slot).filter(|hosted| !hosted.deleted)?)))
 }

@@ -4,8 +4,9 @@ use std::time::Instant;
 
 use ringlog_dirs::scheduler::{Class, Scheduler, Ticket};
 use ringlog_dirs::space::SpaceAccount;
+use ringlog_ids::DirIndex;
 use ringlog_metrics::DiskBegun;
-use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::slab::{DiskWorkKey, LogKey, Slab};
 use ringlog_storage::{FileId, journal};
 
 use crate::files::deleted_files::DeletedFiles;
@@ -18,7 +19,7 @@ use crate::message::Completion;
 /// An operation of a log, in flight.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOp {
-    pub slot: Key,
+    pub slot: LogKey,
     /// The log's id of the operation.
     pub id: u64,
     pub file: FileId,
@@ -31,7 +32,7 @@ pub struct LogOp {
 pub enum Queued {
     /// The pending writes of the log in this slot, as they are when the scheduler starts the
     /// commit.
-    Commit(Key, Class),
+    Commit(LogKey, Class),
     /// A read whose next step is a range of a segment.
     Read(ColdRead),
     /// A background job, with an estimate of the bytes that it reads and writes.
@@ -64,7 +65,7 @@ pub struct DirState {
 #[derive(Default)]
 pub struct DiskState {
     /// Operations by the token that their completion carries.
-    pub in_flight: Slab<DiskWork>,
+    pub in_flight: Slab<DiskWorkKey, DiskWork>,
     pub handles: Handles,
     pub dirs: Vec<DirState>,
     /// Since the last commit, memory was needed and no cache had any to give.
@@ -91,12 +92,12 @@ impl DiskState {
                 unflushed_bytes,
             }
         };
-        DiskState { dirs: (0..dirs).map(state).collect(), ..DiskState::default() }
+        DiskState { dirs: DirIndex::all(dirs).map(state).collect(), ..DiskState::default() }
     }
 
     /// Takes a request that is to start now, with its directory.
-    pub fn pop_queued(&mut self, now: Instant) -> Option<(usize, Queued)> {
-        let mut dirs = self.dirs.iter_mut().enumerate();
+    pub fn pop_queued(&mut self, now: Instant) -> Option<(DirIndex, Queued)> {
+        let mut dirs = DirIndex::enumerate(&mut self.dirs);
         dirs.find_map(|(dir, state)| Some((dir, state.scheduler.pop(now)?)))
     }
 

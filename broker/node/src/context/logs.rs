@@ -8,16 +8,18 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::TopicCounters;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::replica::Partition;
-use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::slab::{LogKey, Slab};
 use ringlog_shard::buf::prefetch;
 use ringlog_shard::fs::File;
 use ringlog_storage::journal::Kind;
 use ringlog_storage::{FileId, Prefetch};
 
+use crate::files::read_cache::Segment;
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
 
@@ -58,7 +60,7 @@ pub struct Hosted {
     /// The partition's topic id and index.
     pub of: TopicPartition,
     /// The log directory.
-    pub dir: usize,
+    pub dir: DirIndex,
     pub files: Vec<(FileId, SegmentFile)>,
     /// Whether the log is marked for the commit at the end of the turn.
     listed: bool,
@@ -96,7 +98,7 @@ pub struct Hosted {
 }
 
 impl Hosted {
-    pub fn new(of: TopicPartition, dir: usize, partition: Partition<LogMemory>) -> Hosted {
+    pub fn new(of: TopicPartition, dir: DirIndex, partition: Partition<LogMemory>) -> Hosted {
         Hosted {
             partition,
             of,
@@ -161,9 +163,9 @@ pub struct DirSums {
 /// The table of open logs. A log's key in it is called its slot.
 #[derive(Default)]
 pub struct Logs {
-    slots: Slab<Hosted>,
+    slots: Slab<LogKey, Hosted>,
     /// Logs with something to write or to acknowledge at the end of the turn.
-    dirty: Vec<Key>,
+    dirty: Vec<LogKey>,
     /// The sum of [`Hosted::producers_counted`].
     pub producers_count: usize,
     /// The bytes that indexes took at the last tick, plus those loaded since.
@@ -173,7 +175,7 @@ pub struct Logs {
     /// The sums for each log directory.
     pub by_dir: Vec<DirSums>,
     /// The eviction queue: logs by the serial number of their oldest chunk.
-    by_age: BTreeMap<u64, Key>,
+    by_age: BTreeMap<u64, LogKey>,
 }
 
 impl Logs {
@@ -183,24 +185,24 @@ impl Logs {
     }
 
     /// The directory of the log in `slot`. For a log that has left, any directory will do.
-    pub fn dir_of(&self, slot: Key) -> usize {
-        self.get(slot).map_or(0, |hosted| hosted.dir)
+    pub fn dir_of(&self, slot: LogKey) -> DirIndex {
+        self.get(slot).map_or(DirIndex::FIRST, |hosted| hosted.dir)
     }
 
-    pub fn get(&self, slot: Key) -> Option<&Hosted> {
+    pub fn get(&self, slot: LogKey) -> Option<&Hosted> {
         self.slots.get(slot)
     }
 
-    pub fn get_mut(&mut self, slot: Key) -> Option<&mut Hosted> {
+    pub fn get_mut(&mut self, slot: LogKey) -> Option<&mut Hosted> {
         self.slots.get_mut(slot)
     }
 
     /// Whether a segment was deleted or compacted, or its log has left the slot.
-    pub fn is_retired(&self, (slot, file): (Key, FileId)) -> bool {
+    pub fn is_retired(&self, Segment { slot, file }: Segment) -> bool {
         self.get(slot).is_none_or(|hosted| hosted.partition.log.is_retired(file))
     }
 
-    pub fn keys(&self) -> impl Iterator<Item = Key> + '_ {
+    pub fn keys(&self) -> impl Iterator<Item = LogKey> + '_ {
         self.slots.keys()
     }
 
@@ -208,11 +210,11 @@ impl Logs {
         self.slots.len()
     }
 
-    pub fn insert(&mut self, hosted: Hosted) -> Key {
+    pub fn insert(&mut self, hosted: Hosted) -> LogKey {
         self.slots.insert(hosted)
     }
 
-    pub fn remove(&mut self, slot: Key) -> Option<Hosted> {
+    pub fn remove(&mut self, slot: LogKey) -> Option<Hosted> {
         let hosted = self.slots.remove(slot)?;
         let sums = &mut self.by_dir[hosted.dir];
         self.held_bytes -= hosted.held_bytes[0];
@@ -228,7 +230,7 @@ impl Logs {
     }
 
     /// For a loop over many logs: prefetches those that come `next`, each as far as is due.
-    pub fn prefetch_ahead<'a>(&self, next: impl Iterator<Item = &'a Key>) {
+    pub fn prefetch_ahead<'a>(&self, next: impl Iterator<Item = &'a LogKey>) {
         let mut ahead = next.step_by(2).skip(1).map(|slot| self.get(*slot));
         for step in [Prefetch::Tail, Prefetch::Segment] {
             ahead.next().flatten().inspect(|hosted| hosted.partition.log.prefetch(step));
@@ -237,7 +239,7 @@ impl Logs {
     }
 
     /// Marks a log for the commit at the end of the turn.
-    pub fn touch(&mut self, slot: Key) {
+    pub fn touch(&mut self, slot: LogKey) {
         if let Some(hosted) = self.slots.get_mut(slot)
             && !hosted.listed
         {
@@ -247,7 +249,7 @@ impl Logs {
     }
 
     /// Takes the next marked log.
-    pub fn next_dirty(&mut self) -> Option<Key> {
+    pub fn next_dirty(&mut self) -> Option<LogKey> {
         self.prefetch_ahead(self.dirty.iter().rev());
         let slot = self.dirty.pop()?;
         if let Some(hosted) = self.slots.get_mut(slot) {
@@ -271,11 +273,11 @@ impl Logs {
     }
 
     /// The logs that are marked.
-    pub fn dirty(&self) -> &[Key] {
+    pub fn dirty(&self) -> &[LogKey] {
         &self.dirty
     }
 
-    fn queue_for_eviction(&mut self, slot: Key) {
+    fn queue_for_eviction(&mut self, slot: LogKey) {
         if let Some(hosted) = self.slots.get_mut(slot)
             && hosted.eviction_key.is_none()
             && let Some(oldest) = hosted.partition.log.oldest_chunk()

@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ringlog_api::outcome::Respond;
 use ringlog_api::pieces::PIECE;
 use ringlog_api::{Reply, ReplyTo, World};
 use ringlog_coordinators::{CoordinatorRequest, txn};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::scheduler::{Class, Ticket};
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::cluster::holds::Holds;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{Image, TopicPartition};
@@ -25,7 +25,7 @@ use ringlog_metrics::bucket::Asked;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::{Counters, TopicCounters};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::bucket::{Answer, Request};
 use ringlog_partition::tier::read_cache::{Cache, Limits};
 use ringlog_partition::topics::{Place, Topics};
@@ -35,7 +35,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::context::disk::{DiskState, Queued};
 use crate::context::logs::Logs;
-use crate::context::outbox::{Outbox, ToClient};
+use crate::context::outbox::{Outbox, Responder, ToClient};
 use crate::context::shared::Shared;
 use crate::memory::account::Account;
 use crate::memory::pool::piece_sizes;
@@ -70,7 +70,7 @@ pub struct Common {
 
 impl Common {
     /// The state of a shard that knows `image` and has no log yet.
-    pub fn new(shared: Arc<Shared>, account: Account, shard: usize, image: Arc<Image>) -> Common {
+    pub fn new(shared: Arc<Shared>, account: Account, shard: ShardId, image: Arc<Image>) -> Common {
         let config = shared.config.clone();
         let offline = Arc::clone(&shared.offline);
         let limits = Limits {
@@ -149,12 +149,12 @@ pub struct Context<'a> {
 
 impl<'a> Context<'a> {
     /// The log directory of the log in `slot`.
-    pub fn log_dir(&self, slot: Key) -> &'a LogDir {
+    pub fn log_dir(&self, slot: LogKey) -> &'a LogDir {
         &self.shared.dirs.open[self.logs.dir_of(slot)]
     }
 
     /// Sends a message to a shard, which may be this one.
-    pub fn post(&mut self, to: usize, message: Message) {
+    pub fn post(&mut self, to: ShardId, message: Message) {
         self.outbox.post(self.core, to, message);
     }
 
@@ -176,9 +176,9 @@ impl<'a> Context<'a> {
         self.outbox.to_clients.push_back((to.conn, ToClient::Reply(to.sequence, Some(reply))));
     }
 
-    /// Answers a client's request with the response that `respond` builds from `answers`.
-    pub fn respond<A>(&mut self, (to, respond): (ReplyTo, Respond<A>), answers: A) {
-        self.reply(to, respond(self.world, answers));
+    /// Answers a client's request with the response that it builds from `answers`.
+    pub fn respond<A>(&mut self, client: Responder<A>, answers: A) {
+        self.reply(client.to, (client.respond)(self.world, answers));
     }
 
     /// Closes a client's connection, and logs why.
@@ -199,7 +199,7 @@ impl<'a> Context<'a> {
     /// Runs `job` on a helper thread of the log directory `dir`.
     pub fn spawn(
         &mut self,
-        dir: usize,
+        dir: DirIndex,
         queue: Queue,
         job: impl FnOnce() -> Completion + Send + 'static,
     ) {
@@ -217,7 +217,7 @@ impl<'a> Context<'a> {
     /// the shard stops are dropped.
     pub fn run_background(
         &mut self,
-        dir: usize,
+        dir: DirIndex,
         bytes: u64,
         job: impl FnOnce() -> Completion + Send + 'static,
     ) {
@@ -271,7 +271,7 @@ impl<'a> Context<'a> {
     /// Whether a verified write has to wait, because the log in `slot` has lost the marker of the
     /// producer's previous transaction. The write would make both transactions one. This starts to
     /// settle the previous one.
-    pub fn must_settle_first(&mut self, slot: Key, producer_id: i64, epoch: i16) -> bool {
+    pub fn must_settle_first(&mut self, slot: LogKey, producer_id: i64, epoch: i16) -> bool {
         let producers = self.logs.get(slot).map(|it| it.partition.log.producers());
         let is_open = producers.is_some_and(|it| it.is_open_before(producer_id, epoch));
         if is_open {
@@ -336,8 +336,8 @@ impl<'a> Context<'a> {
         has_room && !self.has_backlogged_dir()
     }
 
-    /// How many bytes the unread responses of this shard may [pin](crate::memory::readers). They may have
-    /// records of any shard, so they pin nothing new while any shard is short of memory.
+    /// How many bytes the unread responses of this shard may [pin](crate::memory::readers). They
+    /// may have records of any shard, so they pin nothing new while any shard is short of memory.
     pub fn pinnable_bytes(&mut self) -> usize {
         match self.shared.pressure.short_shards.load(Relaxed) {
             0 => self.core.pool().budget_bytes() / PINNED_SHARE,

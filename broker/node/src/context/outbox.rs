@@ -7,7 +7,7 @@ use ringlog_api::outcome::Respond;
 use ringlog_api::{Reply, ReplyTo};
 use ringlog_metrics::status::Findings;
 use ringlog_partition::gather::ByShard;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{ProduceKey, SessionKey};
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, ShardId};
 
@@ -17,6 +17,12 @@ use crate::message::{Message, Produced, ShardCore, ShardMessage};
 /// A connection's next request is not processed while more than this many bytes of replies are
 /// queued for sending or wait for an earlier reply.
 pub const OUTPUT_PER_CONNECTION_MAX: usize = 4 << 20;
+
+/// A client's request that waits for an `A`, and the function that turns it into the reply.
+pub struct Responder<A> {
+    pub to: ReplyTo,
+    pub respond: Respond<A>,
+}
 
 /// Something for a client's connection.
 pub enum ToClient {
@@ -35,11 +41,11 @@ pub struct Outbox {
     /// Messages of this shard to itself, delivered at the end of the turn.
     pub local: VecDeque<Message>,
     /// The entries of this turn's [`Message::Moved`] for each other shard.
-    pub moved: ByShard<(Key, u32)>,
+    pub moved: ByShard<(SessionKey, u32)>,
     /// The entries of this turn's [`Message::Produced`] for each other shard.
-    pub produced: ByShard<(Key, Produced)>,
+    pub produced: ByShard<(ProduceKey, Produced)>,
     /// The requests that wait for the broker's health.
-    pub undiagnosed: Vec<(ReplyTo, Respond<Findings>)>,
+    pub undiagnosed: Vec<Responder<Findings>>,
     /// Messages that found their lane of the bus full, by shard.
     overflow: Vec<VecDeque<ShardMessage>>,
 }
@@ -59,8 +65,8 @@ impl Outbox {
     }
 
     /// Sends `message` to shard `to`, in order: at once, or as soon as its lane has room.
-    pub fn post(&mut self, core: &mut ShardCore, to: usize, message: Message) {
-        if to == core.shard().index() {
+    pub fn post(&mut self, core: &mut ShardCore, to: ShardId, message: Message) {
+        if to == core.shard() {
             self.local.push_back(message);
         } else {
             self.post_to_other(core, to, ShardMessage::Part(message));
@@ -68,10 +74,10 @@ impl Outbox {
     }
 
     /// Like [`Outbox::post`], for any kind of message. `to` must be another shard.
-    pub fn post_to_other(&mut self, core: &mut ShardCore, to: usize, message: ShardMessage) {
+    pub fn post_to_other(&mut self, core: &mut ShardCore, to: ShardId, message: ShardMessage) {
         if !self.overflow[to].is_empty() {
             self.overflow[to].push_back(message);
-        } else if let Err(message) = core.post(ShardId(to as u16), message) {
+        } else if let Err(message) = core.post(to, message) {
             self.overflow[to].push_back(message);
         }
     }
@@ -86,9 +92,9 @@ impl Outbox {
         for (to, results) in std::mem::take(&mut self.produced).into_groups() {
             self.post(core, to, Message::Produced(results));
         }
-        for (to, queue) in self.overflow.iter_mut().enumerate() {
+        for (to, queue) in ShardId::enumerate(&mut self.overflow) {
             while let Some(message) = queue.pop_front() {
-                if let Err(message) = core.post(ShardId(to as u16), message) {
+                if let Err(message) = core.post(to, message) {
                     queue.push_front(message);
                     break;
                 }

@@ -3,11 +3,11 @@
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::{CommittedOffsets, Kind};
-use ringlog_partition::slab::Key;
 use ringlog_shard::panics::contain;
 
 use super::{Coordinators, panics};
 use crate::context::Context;
+use crate::files::read::Incarnation;
 
 /// A page ends with the topic that brings it to this many offsets. That bounds how long one page
 /// keeps the shard from its clients.
@@ -16,10 +16,10 @@ const PAGE_OFFSETS: usize = 2000;
 impl Coordinators {
     /// The slot, the incarnation and the partition of each group coordinator that has read its
     /// whole log.
-    pub fn serving_groups(&self) -> impl Iterator<Item = (Key, u64, TopicPartition)> {
+    pub fn serving_groups(&self) -> impl Iterator<Item = (Incarnation, TopicPartition)> {
         let serving = self.by_log.iter().filter(|(_, it)| it.is_serving());
         let of_groups = serving.filter(|(_, it)| it.machine.kind() == Kind::Groups);
-        of_groups.map(|(slot, it)| (*slot, it.incarnation, it.of))
+        of_groups.map(|(_, it)| (it.incarnation, it.of))
     }
 
     /// The offsets that follow `after`, and the cursor for the next page if there is one. Returns
@@ -27,13 +27,14 @@ impl Coordinators {
     pub fn page_of_offsets(
         &self,
         cx: &mut Context<'_>,
-        (slot, incarnation): (Key, u64),
+        incarnation: Incarnation,
         after: Option<&OffsetsCursor>,
     ) -> Option<(Vec<CommittedOffsets>, Option<OffsetsCursor>)> {
-        let coordinator = self.by_log.get(&slot).filter(|it| it.incarnation == incarnation)?;
+        let coordinator =
+            self.by_log.get(&incarnation.slot).filter(|it| it.incarnation == incarnation)?;
         let groups = coordinator.machine.groups()?;
         let topics = self.topics(cx);
         let page = contain(|| groups.page_of_offsets(after, PAGE_OFFSETS, &topics));
-        page.inspect_err(|why| panics::report(cx, slot, why)).ok()
+        page.inspect_err(|why| panics::report(cx, incarnation.slot, why)).ok()
     }
 }

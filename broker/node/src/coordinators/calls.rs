@@ -13,16 +13,17 @@
 use std::collections::VecDeque;
 
 use ringlog_api::ReplyTo;
-use ringlog_api::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
+use ringlog_api::outcome::{CoordinatorAnswers, CoordinatorCall, Weight};
 use ringlog_coordinators::{ANSWER_BYTES_MAX, Answer, CoordinatorRequest};
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::refusals::{Fault, Lack};
-use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::slab::{CoordinatorCallKey, Slab};
 use ringlog_wire::error::ErrorCode;
 
 use super::share_calls::ShareStateCalls;
 use super::share_offsets::ShareOffsetCalls;
 use crate::context::Context;
+use crate::context::outbox::Responder;
 use crate::memory::account::{Charge, Use};
 use crate::message::CoordinatorCaller;
 
@@ -108,20 +109,20 @@ struct Call {
     is_listing: bool,
     /// The memory of the request and of the answers so far.
     charge: Charge,
-    client: (ReplyTo, Respond<CoordinatorAnswers>),
+    client: Responder<CoordinatorAnswers>,
 }
 
 /// The requests of one shard that wait for coordinators.
 #[derive(Default)]
 pub struct CoordinatorCalls {
-    calls: Slab<Call>,
+    calls: Slab<CoordinatorCallKey, Call>,
     /// The requests that go on in a later turn. They have sent all entries that one turn allows, or
     /// have waited for another large request.
-    paused: VecDeque<Key>,
+    paused: VecDeque<CoordinatorCallKey>,
     /// The large requests, in the order in which they became large. Only the first sends entries.
-    large: VecDeque<Key>,
+    large: VecDeque<CoordinatorCallKey>,
     /// The requests for lists, in order. Only the first sends entries.
-    listings: VecDeque<Key>,
+    listings: VecDeque<CoordinatorCallKey>,
     /// The shard's own calls to share coordinators.
     pub share_state: ShareStateCalls,
     /// The DescribeShareGroupOffsets requests.
@@ -144,7 +145,7 @@ impl CoordinatorCalls {
         if is_listing && self.listings.len() >= QUEUED_MAX {
             cx.refused(Lack::CallMemory, Fault::Broker, &"a list of groups or transactions");
             let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.subrequests.len()];
-            return cx.respond((to, call.respond), refused);
+            return cx.respond(Responder { to, respond: call.respond }, refused);
         }
         let gathering = Gathering::new(call.subrequests.into(), at_once, room);
         let key = self.calls.insert(Call {
@@ -153,7 +154,7 @@ impl CoordinatorCalls {
             per_turn,
             is_listing,
             charge: cx.account.charge(Use::Calls, bytes),
-            client: (to, call.respond),
+            client: Responder { to, respond: call.respond },
         });
         self.listings.extend(is_listing.then_some(key));
         self.proceed(cx, key);
@@ -163,7 +164,7 @@ impl CoordinatorCalls {
     pub fn answered(
         &mut self,
         cx: &mut Context<'_>,
-        key: Key,
+        key: CoordinatorCallKey,
         entry: usize,
         answer: Result<Answer, ErrorCode>,
     ) {
@@ -193,7 +194,7 @@ impl CoordinatorCalls {
     }
 
     /// Sends the entries that may be sent now, and replies to the client once all are answered.
-    fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
+    fn proceed(&mut self, cx: &mut Context<'_>, key: CoordinatorCallKey) {
         let Some(call) = self.calls.get_mut(key) else { return };
         let is_queued = call.is_listing || call.gathering.is_large();
         let queue = if call.is_listing { &mut self.listings } else { &mut self.large };

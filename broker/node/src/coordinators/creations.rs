@@ -5,7 +5,7 @@ use ringlog_api::forward::Failure;
 use ringlog_coordinators::group::streams;
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::{Event, group};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 
 use super::Coordinators;
 use crate::context::Context;
@@ -13,13 +13,13 @@ use crate::context::Context;
 /// The topics that a group has asked the controller for.
 pub struct AskedTopics {
     /// The slot of the log of the group's coordinator.
-    slot: Key,
+    slot: LogKey,
     group_id: String,
     names: Vec<String>,
 }
 
 impl AskedTopics {
-    pub fn new(slot: Key, creation: &TopicCreation) -> AskedTopics {
+    pub fn new(slot: LogKey, creation: &TopicCreation) -> AskedTopics {
         let names = creation.topics.iter().map(|topic| topic.name.clone()).collect();
         AskedTopics { slot, group_id: creation.group_id.clone(), names }
     }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use ringlog_coordinators::{Machine, Replay, Ticket};
 use ringlog_metadata::internal_topics::Kind;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::panics::contain;
 use ringlog_storage::ReadPlan;
@@ -16,7 +16,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{Coordinator, Coordinators, Reader};
 use crate::context::Context;
-use crate::files::read::{ColdRead, ReadFor, within_a_read};
+use crate::files::read::{ColdRead, Incarnation, ReadFor, within_a_read};
 use crate::memory::account::Use;
 use crate::message::event::Event;
 
@@ -48,7 +48,7 @@ impl Coordinators {
     }
 
     /// Begins to load the coordinator of a log, if it has one and this node leads it.
-    pub(super) fn load(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub(super) fn load(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let Some(hosted) = cx.logs.get(slot) else { return };
         let Some(kind) = Kind::of_topic(&hosted.partition.topic.name) else { return };
         if hosted.deleted || !hosted.partition.is_leader() || hosted.partition.log.is_failed() {
@@ -65,7 +65,7 @@ impl Coordinators {
         self.incarnations += 1;
         let coordinator = Coordinator {
             of,
-            incarnation: self.incarnations,
+            incarnation: Incarnation { slot, number: self.incarnations },
             machine,
             loaded_at,
             charge: cx.account.charge(Use::Coordinators, 0),
@@ -81,7 +81,7 @@ impl Coordinators {
     }
 
     /// Continues to load a coordinator's log, until it has to wait for the disk or the next turn.
-    pub fn read_on(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn read_on(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         if self.by_log.get(&slot).is_none_or(|it| it.reader.is_none()) {
             return;
         }
@@ -121,7 +121,7 @@ impl Coordinators {
                 Ok(plan) => {
                     reader.reading = true;
                     let incarnation = coordinator.incarnation;
-                    let purpose = ReadFor::Load { slot, incarnation, from, upto, bytes_max };
+                    let purpose = ReadFor::Load { incarnation, from, upto, bytes_max };
                     let plan = within_a_read(plan);
                     return cx.emit(Event::Read(ColdRead { slot, purpose, plan }));
                 }
@@ -136,10 +136,11 @@ impl Coordinators {
     pub fn load_read_done(
         &mut self,
         cx: &mut Context<'_>,
-        (slot, incarnation): (Key, u64),
+        incarnation: Incarnation,
         from: i64,
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
+        let slot = incarnation.slot;
         let coordinator = self.by_log.get_mut(&slot);
         // Ignore a read for an unloaded coordinator: its successor reads the log from the start.
         let coordinator = coordinator.filter(|it| it.incarnation == incarnation);
@@ -166,7 +167,7 @@ impl Coordinators {
     /// Replays the batches from offset `from` on. Returns whether the load should read on at once.
     /// It must not after a read without batches, which happens when the high watermark lies in a
     /// gap that compaction has left. The same read would be repeated for ever.
-    fn replay(&mut self, cx: &mut Context<'_>, slot: Key, from: i64, slices: &[Slice]) -> bool {
+    fn replay(&mut self, cx: &mut Context<'_>, slot: LogKey, from: i64, slices: &[Slice]) -> bool {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return false };
         let Some(reader) = &mut coordinator.reader else { return false };
         // A batch may lie across the log's chunks.
@@ -194,7 +195,7 @@ impl Coordinators {
     }
 
     /// Logs the records that the replay skipped.
-    fn log_skipped(&self, cx: &Context<'_>, slot: Key, replayed: &Replay) {
+    fn log_skipped(&self, cx: &Context<'_>, slot: LogKey, replayed: &Replay) {
         let Replay { unknown, unreadable, why, .. } = replayed;
         if *unknown == 0 && *unreadable == 0 {
             return;
@@ -211,7 +212,7 @@ impl Coordinators {
     }
 
     /// Finishes the load, so that the coordinator starts serving.
-    fn read_to_the_end(&mut self, cx: &mut Context<'_>, slot: Key) {
+    fn read_to_the_end(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
         let of = coordinator.of;
         coordinator.reader = None;
@@ -244,7 +245,7 @@ impl Coordinators {
         }
     }
 
-    fn loading_failed(&mut self, cx: &mut Context<'_>, slot: Key, why: &str) {
+    fn loading_failed(&mut self, cx: &mut Context<'_>, slot: LogKey, why: &str) {
         let dir = cx.logs.get(slot).map(|hosted| hosted.partition.log.dir().to_path_buf());
         tracing::error!(partition = ?dir, why, "a coordinator's log cannot be read");
         self.unload(cx, slot);
@@ -252,7 +253,7 @@ impl Coordinators {
     }
 
     /// Unloads a coordinator, and answers its pending requests with NOT_COORDINATOR.
-    pub fn unload(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn unload(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         if !self.remove(slot) {
             return;
         }
@@ -262,7 +263,7 @@ impl Coordinators {
     }
 
     /// The requests that wait for the coordinator of a log.
-    pub(super) fn waiting_for(&self, slot: Key) -> Vec<Ticket> {
+    pub(super) fn waiting_for(&self, slot: LogKey) -> Vec<Ticket> {
         let callers = &self.callers;
         let waiting =
             callers.keys().filter(|key| callers.get(*key).is_some_and(|a| a.slot == slot));

@@ -33,11 +33,14 @@ use ringlog_coordinators::{
     Answer, Clock, Command, CoordinatorRequest, Decision, Event, ImageView, Machine, Markers,
     StepContext, Ticket, group, txn,
 };
+use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{Delta, TopicPartition};
 use ringlog_metrics::groups::ProgressCall;
 use ringlog_partition::replica::TopicName;
-use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::slab::{
+    CallerKey, GroupCallKey, LogKey, OffsetCommitKey, ProgressCallKey, Slab,
+};
 use ringlog_partition::topics::Place;
 use ringlog_shard::panics::contain;
 use ringlog_storage::transaction::Marker;
@@ -46,6 +49,7 @@ use ringlog_wire::error::ErrorCode;
 
 use self::producer_ids::ProducerIdPool;
 use crate::context::Context;
+use crate::files::read::Incarnation;
 use crate::memory::account::{Charge, Use};
 use crate::memory::pool::PoolMemory;
 use crate::message::{CoordinatorCaller, Message, event};
@@ -65,7 +69,7 @@ const TIMERS_PER_TURN: usize = 2;
 struct Coordinator {
     of: TopicPartition,
     /// Distinguishes this coordinator from earlier ones of the same log.
-    incarnation: u64,
+    incarnation: Incarnation,
     machine: Machine,
     /// The clock readings with which the log's timestamps were converted during the load.
     loaded_at: Clock,
@@ -101,10 +105,10 @@ impl Coordinator {
 
 /// A request that waits for a coordinator's answer.
 struct PendingCaller {
-    shard: usize,
+    shard: ShardId,
     caller: CoordinatorCaller,
     /// The coordinator's log.
-    slot: Key,
+    slot: LogKey,
     /// A copy of the request, if it is a query whose answer waits for replicas.
     query: Option<Box<Event>>,
 }
@@ -112,8 +116,8 @@ struct PendingCaller {
 /// A share group's call that waits for results.
 struct GroupCall {
     /// The log and the incarnation of the group's coordinator.
-    slot: Key,
-    incarnation: u64,
+    slot: LogKey,
+    incarnation: Incarnation,
     group_id: Arc<str>,
     outstanding: usize,
     results: group::share::StateResults,
@@ -122,19 +126,19 @@ struct GroupCall {
 /// The coordinators whose partitions are on this shard.
 #[derive(Default)]
 pub struct Coordinators {
-    by_log: BTreeMap<Key, Coordinator>,
+    by_log: BTreeMap<LogKey, Coordinator>,
     /// Who holds the coordinators' memory, and who may take more.
     memory: Memory,
     /// Whether the log has said that this memory is filling up.
     has_warned: bool,
-    deadlines: BTreeSet<(i64, Key)>,
-    callers: Slab<PendingCaller>,
+    deadlines: BTreeSet<(i64, LogKey)>,
+    callers: Slab<CallerKey, PendingCaller>,
     /// Transactional commits that wait for their transaction's coordinator.
-    verifying: Slab<offsets::Verification>,
+    verifying: Slab<OffsetCommitKey, offsets::Verification>,
     /// The calls of share groups that wait for share coordinators.
-    group_calls: Slab<GroupCall>,
+    group_calls: Slab<GroupCallKey, GroupCall>,
     /// The calls to share coordinators that the metrics wait for.
-    progress_calls: Slab<ProgressCall>,
+    progress_calls: Slab<ProgressCallKey, ProgressCall>,
     /// Producer ids for transactional and idempotent producers.
     pub producer_ids: ProducerIdPool,
     /// The transactional InitProducerId requests that wait for the next block of ids.
@@ -149,14 +153,14 @@ pub struct Coordinators {
     /// Decompresses batches of logs that Apache Kafka wrote.
     codecs: Codecs,
     /// Logs whose coordinators are to be rebuilt.
-    opened: Vec<Key>,
+    opened: Vec<LogKey>,
     /// Logs whose loads wait for the next turn, in their order.
-    paused: VecDeque<Key>,
+    paused: VecDeque<LogKey>,
     /// The bytes that loads have replayed in this turn.
     replayed_bytes: usize,
     /// Logs that could not be read or whose coordinators have panicked, and when they are loaded
     /// again, on the steady clock, milliseconds.
-    unread: Vec<(i64, Key)>,
+    unread: Vec<(i64, LogKey)>,
     incarnations: u64,
 }
 
@@ -172,7 +176,7 @@ impl Coordinators {
     }
 
     /// Schedules the log's coordinator, if it has one, to be loaded at the end of the turn.
-    pub fn schedule_load(&mut self, slot: Key) {
+    pub fn schedule_load(&mut self, slot: LogKey) {
         self.opened.push(slot);
     }
 
@@ -192,28 +196,33 @@ impl Coordinators {
 
     /// A number that distinguishes the log's current coordinator from earlier ones. Returns `None`
     /// if the log has no coordinator.
-    pub fn incarnation_of(&self, slot: Key) -> Option<u64> {
+    pub fn incarnation_of(&self, slot: LogKey) -> Option<Incarnation> {
         self.by_log.get(&slot).map(|coordinator| coordinator.incarnation)
     }
 
+    /// Whether this coordinator has not been unloaded.
+    pub fn is_running(&self, incarnation: Incarnation) -> bool {
+        self.incarnation_of(incarnation.slot) == Some(incarnation)
+    }
+
     /// The kind of the log's coordinator. Returns `None` if the log has no coordinator.
-    fn kind_of(&self, slot: Key) -> Option<Kind> {
+    fn kind_of(&self, slot: LogKey) -> Option<Kind> {
         self.by_log.get(&slot).map(|coordinator| coordinator.machine.kind())
     }
 
     /// Updates the memory count of a coordinator.
-    fn weigh(&mut self, slot: Key) {
+    fn weigh(&mut self, slot: LogKey) {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
         coordinator.charge.set(coordinator.machine.bytes());
     }
 
     /// Takes a coordinator out; says whether there was one.
-    fn remove(&mut self, slot: Key) -> bool {
+    fn remove(&mut self, slot: LogKey) -> bool {
         self.set_deadline(slot, None);
         self.by_log.remove(&slot).is_some()
     }
 
-    fn set_deadline(&mut self, slot: Key, at: Option<i64>) {
+    fn set_deadline(&mut self, slot: LogKey, at: Option<i64>) {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
         let before = std::mem::replace(&mut coordinator.deadline_ms, at);
         if before != at {
@@ -229,7 +238,7 @@ impl Coordinators {
 
 /// Whether the coordinator in `slot` may write records. It overdraws a pool that producers or
 /// consumers have filled, unless its own records pile up, as they do on a disk that hangs.
-fn may_append(cx: &mut Context<'_>, slot: Key) -> bool {
+fn may_append(cx: &mut Context<'_>, slot: LogKey) -> bool {
     cx.make_room(ROOM_BYTES)
         || cx.logs.get(slot).is_some_and(|it| it.partition.log.held_bytes() < 2 * ROOM_BYTES as u64)
 }
@@ -243,7 +252,7 @@ impl Coordinators {
     pub fn asked(
         &mut self,
         cx: &mut Context<'_>,
-        from: usize,
+        from: ShardId,
         caller: CoordinatorCaller,
         of: TopicPartition,
         subrequest: CoordinatorRequest,
@@ -267,7 +276,9 @@ impl Coordinators {
         while bytes < LISTED_BYTES_PER_TURN
             && let Some((ticket, event)) = self.lists.pop_front()
         {
-            if let Some(&PendingCaller { slot, .. }) = self.callers.get(Key::from_u64(ticket.0)) {
+            if let Some(&PendingCaller { slot, .. }) =
+                self.callers.get(CallerKey::from_u64(ticket.0))
+            {
                 bytes += self.by_log.get(&slot).map_or(0, |it| it.machine.bytes());
                 self.dispatch(cx, slot, ticket, event);
             }
@@ -283,13 +294,13 @@ impl Coordinators {
     pub fn resume_initialising(&mut self, cx: &mut Context<'_>) {
         for (ticket, event) in std::mem::take(&mut self.initialising) {
             // A coordinator that has ended meanwhile has answered all of its requests.
-            if let Some(pending) = self.callers.get(Key::from_u64(ticket.0)) {
+            if let Some(pending) = self.callers.get(CallerKey::from_u64(ticket.0)) {
                 self.dispatch(cx, pending.slot, ticket, event);
             }
         }
     }
 
-    fn dispatch(&mut self, cx: &mut Context<'_>, slot: Key, ticket: Ticket, event: Event) {
+    fn dispatch(&mut self, cx: &mut Context<'_>, slot: LogKey, ticket: Ticket, event: Event) {
         if !self.by_log.get(&slot).is_some_and(Coordinator::is_serving) {
             return self.answer_while_loading(cx, slot, ticket, event);
         }
@@ -321,7 +332,7 @@ impl Coordinators {
     }
 
     /// The slot of the log of a partition's coordinator. The coordinator may still be loading.
-    fn find(&self, cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
+    fn find(&self, cx: &Context<'_>, of: TopicPartition) -> Result<LogKey, ErrorCode> {
         match cx.world.place(of) {
             _ if cx.world.stopping => Err(ErrorCode::NotCoordinator),
             Some(Place::Leader(slot)) if self.by_log.contains_key(&slot) => Ok(slot),
@@ -347,7 +358,7 @@ impl Coordinators {
     fn decide(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
     ) {
         self.decide_for(cx, slot, None, event);
@@ -357,7 +368,7 @@ impl Coordinators {
     fn decide_for(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         cause: Option<Ticket>,
         event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
     ) {
@@ -397,7 +408,7 @@ impl Coordinators {
         self.carry_out(cx, slot, decision);
     }
 
-    fn carry_out(&mut self, cx: &mut Context<'_>, slot: Key, decision: Decision) {
+    fn carry_out(&mut self, cx: &mut Context<'_>, slot: LogKey, decision: Decision) {
         let Decision { records, transactional, commands } = decision;
         let end = if records.is_empty() {
             cx.logs.get(slot).map(|hosted| hosted.partition.log.end_offset())
@@ -417,7 +428,7 @@ impl Coordinators {
     /// `None` if the batch was refused.
     fn append_decision(
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         records: &[(Vec<u8>, Option<Vec<u8>>)],
         transactional: Option<(i64, i16)>,
     ) -> Option<i64> {
@@ -457,7 +468,7 @@ impl Coordinators {
     }
 
     /// Runs the commands whose records have become durable.
-    pub fn progress(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn progress(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         self.finish_pruning(cx, slot);
         loop {
             let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
@@ -478,13 +489,13 @@ impl Coordinators {
         }
     }
 
-    fn run_command(&mut self, cx: &mut Context<'_>, slot: Key, command: Command) {
+    fn run_command(&mut self, cx: &mut Context<'_>, slot: LogKey, command: Command) {
         match command {
             Command::CreateTopics(it) => cx.emit(event::Event::CreateTopics(slot, Box::new(it))),
             Command::Reply { to, answer } => self.answer_caller(cx, to, Ok(answer)),
             Command::WriteMarkers(markers) => {
                 let Some(incarnation) = self.incarnation_of(slot) else { return };
-                cx.emit(event::Event::WriteMarkers((slot, incarnation), markers));
+                cx.emit(event::Event::WriteMarkers(incarnation, markers));
             }
             Command::CallState(call) => self.call_state(cx, slot, call),
             Command::Prune(before) => self.begin_pruning(cx, slot, before),
@@ -497,7 +508,7 @@ impl Coordinators {
         to: Ticket,
         answer: Result<Answer, ErrorCode>,
     ) {
-        let pending = self.callers.remove(Key::from_u64(to.0));
+        let pending = self.callers.remove(CallerKey::from_u64(to.0));
         let Some(PendingCaller { shard, caller, .. }) = pending else {
             return tracing::error!(?to, "internal error: a coordinator answered a request twice");
         };
@@ -506,7 +517,7 @@ impl Coordinators {
 
     /// Tells a group coordinator that a marker in its log has committed or aborted a transaction's
     /// offsets.
-    pub fn marker_appended(&mut self, cx: &mut Context<'_>, slot: Key, marker: &Marker) {
+    pub fn marker_appended(&mut self, cx: &mut Context<'_>, slot: LogKey, marker: &Marker) {
         let Some(kind) = self.kind_of(slot) else { return };
         if kind == Kind::Groups {
             let Marker { producer_id, producer_epoch, committed, .. } = *marker;
@@ -520,12 +531,13 @@ impl Coordinators {
     pub fn markers_written(
         &mut self,
         cx: &mut Context<'_>,
-        (slot, incarnation): (Key, u64),
+        incarnation: Incarnation,
         markers: Markers,
         answers: Answers,
     ) {
+        let slot = incarnation.slot;
         let Markers { producer_id, producer_epoch, coordinator_epoch, .. } = markers;
-        if self.incarnation_of(slot) != Some(incarnation) {
+        if !self.is_running(incarnation) {
             // The coordinator was reloaded meanwhile, and its successor sends the markers again.
             return;
         }

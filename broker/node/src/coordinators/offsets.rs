@@ -8,7 +8,7 @@ use ringlog_coordinators::{Answer, Event, Ticket, group, txn};
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::replica::Guard;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{CallerKey, LogKey, OffsetCommitKey};
 use ringlog_wire::error::ErrorCode;
 
 use super::Coordinators;
@@ -23,7 +23,7 @@ const ABORTABLE_SINCE: i16 = 4;
 
 /// A commit that waits for its transaction's coordinator.
 pub(super) struct Verification {
-    slot: Key,
+    slot: LogKey,
     ticket: Ticket,
     event: group::Event,
     version: i16,
@@ -37,7 +37,7 @@ impl Coordinators {
     pub fn verify_offsets(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         ticket: Ticket,
         event: group::Event,
     ) {
@@ -81,12 +81,12 @@ impl Coordinators {
     pub fn offsets_verified(
         &mut self,
         cx: &mut Context<'_>,
-        key: Key,
+        key: OffsetCommitKey,
         answer: Result<Answer, ErrorCode>,
     ) {
         let Some(waiting) = self.verifying.remove(key) else { return };
         let Verification { slot, ticket, event, version, producer, guard } = waiting;
-        if self.callers.get(Key::from_u64(ticket.0)).is_none() {
+        if self.callers.get(CallerKey::from_u64(ticket.0)).is_none() {
             // The coordinator was unloaded meanwhile, and the client has already got an error.
             return;
         }
@@ -101,7 +101,7 @@ impl Coordinators {
     fn decide_offsets(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         ticket: Ticket,
         event: group::Event,
     ) {
@@ -112,7 +112,7 @@ impl Coordinators {
     fn check_offsets_verification(
         &self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         producer: (i64, i16),
         guard: Guard,
     ) -> Result<(), ErrorCode> {

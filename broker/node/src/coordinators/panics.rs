@@ -4,7 +4,7 @@
 //! coordinator is dropped, and loaded again from its log after a pause.
 
 use ringlog_coordinators::Ticket;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_wire::error::ErrorCode;
 
 use super::Coordinators;
@@ -16,7 +16,7 @@ use crate::context::Context;
 const AFTER_REQUEST_MS: i64 = 1000;
 
 /// Logs and counts a panic in the coordinator of a log.
-pub(super) fn report(cx: &mut Context<'_>, slot: Key, why: &str) {
+pub(super) fn report(cx: &mut Context<'_>, slot: LogKey, why: &str) {
     cx.counters.internal_errors.add(cx.core.steady_ms());
     let dir = cx.logs.get(slot).map(|it| it.partition.log.dir().display().to_string());
     tracing::error!(partition = dir, why, "internal error in a coordinator. Please report this");
@@ -28,7 +28,7 @@ impl Coordinators {
     pub(super) fn panicked(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         cause: Option<Ticket>,
         why: &str,
     ) {

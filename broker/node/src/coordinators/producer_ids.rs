@@ -3,14 +3,13 @@
 
 use std::ops::Range;
 
-use ringlog_api::ReplyTo;
-use ringlog_api::outcome::Respond;
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
+use crate::context::outbox::Responder;
 
-type Waiting = (ReplyTo, Respond<Result<i64, ErrorCode>>);
+type Waiting = Responder<Result<i64, ErrorCode>>;
 
 /// How long a client waits for the controller to allocate producer ids, in milliseconds. After
 /// that, the client gets a retriable error.

@@ -5,7 +5,7 @@
 //! could otherwise take a share partition's new snapshot as well as its old one.
 
 use ringlog_partition::replica::Advanced;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 
 use super::Coordinators;
 use crate::context::Context;
@@ -21,7 +21,7 @@ pub(super) struct Pruning {
 
 impl Coordinators {
     /// Flushes the log, so that the records below `before` can be pruned.
-    pub(super) fn begin_pruning(&mut self, cx: &mut Context<'_>, slot: Key, before: i64) {
+    pub(super) fn begin_pruning(&mut self, cx: &mut Context<'_>, slot: LogKey, before: i64) {
         if let Some(coordinator) = self.by_log.get_mut(&slot)
             && let Some(hosted) = cx.logs.get_mut(slot)
             && hosted.partition.log.log_start_offset() < before
@@ -35,7 +35,7 @@ impl Coordinators {
     }
 
     /// Prunes the log if the flush has ended. A failure leaves that to the next round.
-    pub(super) fn finish_pruning(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub(super) fn finish_pruning(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         if let Some(coordinator) = self.by_log.get_mut(&slot)
             && let Some(Pruning { before, flush_end }) = coordinator.pruning
             && let Some(hosted) = cx.logs.get_mut(slot)

@@ -14,12 +14,11 @@ use std::time::{Duration, Instant};
 use ringlog_api::find_coordinator::topic_of;
 use ringlog_api::forward;
 use ringlog_api::outcome::Failure;
-use ringlog_cluster::membership::handle::{Forward, MembershipMessage};
 use ringlog_coordinators::CoordinatorRequest;
 use ringlog_coordinators::share::state::{ShareKey, StateError, StateRequest, StateResult};
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_net::link::backoff;
-use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::slab::{Slab, StateCallKey};
 use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
@@ -33,9 +32,6 @@ const RETRY_SPAN: Duration = Duration::from_secs(10);
 const ORDERED_WAIT: Duration = Duration::from_millis(250);
 /// The pause after an attempt to create the topic.
 const CREATION_PAUSE: Duration = Duration::from_secs(1);
-
-/// The key under which the creation of the topic is forwarded. No slab gives it out.
-pub const CREATION: Key = Key::from_u64(u64::MAX - 83);
 
 struct Call {
     caller: StateCaller,
@@ -57,11 +53,11 @@ enum Creation {
 /// This shard's calls to share coordinators. Their callers bound their number.
 #[derive(Default)]
 pub struct ShareStateCalls {
-    calls: Slab<Call>,
+    calls: Slab<StateCallKey, Call>,
     /// The calls that are to be sent again, by time.
-    retries: BTreeSet<(Instant, Key)>,
+    retries: BTreeSet<(Instant, StateCallKey)>,
     /// The share partitions that are being initialized or deleted, with the calls that come next.
-    ordered: BTreeMap<ShareKey, VecDeque<Key>>,
+    ordered: BTreeMap<ShareKey, VecDeque<StateCallKey>>,
     creation: Creation,
 }
 
@@ -102,7 +98,7 @@ impl ShareStateCalls {
         self.send(cx, call);
     }
 
-    fn send(&mut self, cx: &mut Context<'_>, call: Key) {
+    fn send(&mut self, cx: &mut Context<'_>, call: StateCallKey) {
         let Some(Call { key, request, expires_at, .. }) = self.calls.get(call) else { return };
         let key = key.clone();
         let request = request.clone();
@@ -129,7 +125,7 @@ impl ShareStateCalls {
     }
 
     /// An attempt has ended.
-    pub fn answered(&mut self, cx: &mut Context<'_>, call: Key, result: StateResult) {
+    pub fn answered(&mut self, cx: &mut Context<'_>, call: StateCallKey, result: StateResult) {
         let Some(pending) = self.calls.get_mut(call) else { return };
         if let Err(StateError { code, message }) = &result
             && is_retriable(cx, &pending.key, *code)
@@ -152,7 +148,7 @@ impl ShareStateCalls {
         self.finish(cx, call, result);
     }
 
-    fn finish(&mut self, cx: &mut Context<'_>, call: Key, result: StateResult) {
+    fn finish(&mut self, cx: &mut Context<'_>, call: StateCallKey, result: StateResult) {
         let Some(Call { caller, key, request, .. }) = self.calls.remove(call) else { return };
         cx.counters.share_state.calls += 1;
         cx.emit(Event::ShareStateAnswered(caller, result));
@@ -191,8 +187,7 @@ impl ShareStateCalls {
             _ => self.creation = Creation::InFlight,
         }
         let wrapped = forward::for_broker(topic_of(&cx.world.config, Kind::Shares));
-        let forward = Forward { shard: cx.world.shard, key: CREATION, wrapped };
-        cx.shared.cluster.post(MembershipMessage::Forward(forward));
+        cx.emit(Event::CreateShareStateTopic(Box::new(wrapped)));
     }
 
     /// The attempt to create the topic has ended. The calls find the topic by their retries.

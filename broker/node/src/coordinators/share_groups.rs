@@ -5,7 +5,7 @@ use ringlog_coordinators::group::share;
 use ringlog_coordinators::group::share::{PartitionId, StateCall, StateResults};
 use ringlog_coordinators::share::state::{ShareKey, StateResult};
 use ringlog_coordinators::{Event, group};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{GroupCallKey, LogKey};
 
 use super::{Coordinators, GroupCall};
 use crate::context::Context;
@@ -13,7 +13,7 @@ use crate::message::event;
 use crate::message::event::StateCaller;
 
 impl Coordinators {
-    pub(super) fn call_state(&mut self, cx: &mut Context<'_>, slot: Key, call: StateCall) {
+    pub(super) fn call_state(&mut self, cx: &mut Context<'_>, slot: LogKey, call: StateCall) {
         let Some(incarnation) = self.incarnation_of(slot) else { return };
         let StateCall { group, requests } = call;
         let call = self.group_calls.insert(GroupCall {
@@ -32,15 +32,16 @@ impl Coordinators {
     /// Whether `caller` is a share group whose coordinator has been unloaded since its call.
     pub fn has_abandoned(&self, caller: StateCaller) -> bool {
         let StateCaller::Group(key, _) = caller else { return false };
-        let coordinator = self.group_calls.get(key).map(|call| (call.slot, call.incarnation));
-        coordinator.is_none_or(|(slot, incarnation)| self.incarnation_of(slot) != Some(incarnation))
+        let coordinator = self.group_calls.get(key).map(|call| call.incarnation);
+        coordinator.is_none_or(|incarnation| !self.is_running(incarnation))
     }
 
     /// A share coordinator has answered for one partition of a share group's call.
     pub fn state_answered(
         &mut self,
         cx: &mut Context<'_>,
-        (key, partition): (Key, PartitionId),
+        key: GroupCallKey,
+        partition: PartitionId,
         result: StateResult,
     ) {
         let Some(call) = self.group_calls.get_mut(key) else { return };
@@ -51,7 +52,7 @@ impl Coordinators {
         }
         let Some(call) = self.group_calls.remove(key) else { return };
         let GroupCall { slot, incarnation, group_id, results, .. } = call;
-        if self.incarnation_of(slot) != Some(incarnation) {
+        if !self.is_running(incarnation) {
             // The coordinator was reloaded meanwhile, and its log says what is unfinished.
             return;
         }

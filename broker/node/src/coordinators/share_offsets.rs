@@ -13,7 +13,6 @@ use std::sync::Arc;
 use ringlog_api::describe_share_group_offsets::{
     ShareOffset, ShareOffsets, ShareOffsetsCall, Wanted,
 };
-use ringlog_api::outcome::Respond;
 use ringlog_api::{PARTITIONS_MAX, ReplyTo};
 use ringlog_coordinators::group::share::PartitionId;
 use ringlog_coordinators::group::{Response, share};
@@ -21,11 +20,12 @@ use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest
 use ringlog_coordinators::{Answer, CoordinatorRequest, group};
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::refusals::{Fault, Lack};
-use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::slab::{ShareOffsetsKey, Slab};
 use ringlog_wire::ErrorCode;
 
 use super::calls::QUEUED_MAX;
 use crate::context::Context;
+use crate::context::outbox::Responder;
 use crate::memory::account::{Charge, Use};
 use crate::message::event::{EndLookup, Event, StateCaller};
 use crate::message::{CoordinatorCaller, Ends};
@@ -50,7 +50,7 @@ struct Progress {
 }
 
 struct Call {
-    client: (ReplyTo, Respond<ShareOffsets>),
+    client: Responder<ShareOffsets>,
     ids: Vec<Arc<str>>,
     offsets: ShareOffsets,
     /// What the partitions in `offsets` count towards [`ENTRIES_MAX`].
@@ -67,7 +67,7 @@ struct Call {
 /// The DescribeShareGroupOffsets requests of one shard's clients.
 #[derive(Default)]
 pub struct ShareOffsetCalls {
-    calls: Slab<Call>,
+    calls: Slab<ShareOffsetsKey, Call>,
     queued: VecDeque<Queued>,
 }
 
@@ -84,7 +84,7 @@ impl ShareOffsetCalls {
         if self.queued.len() >= QUEUED_MAX {
             cx.refused(Lack::CallMemory, Fault::Broker, &"a request for share groups' offsets");
             let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.groups.len()];
-            return cx.respond((to, call.respond), refused);
+            return cx.respond(Responder { to, respond: call.respond }, refused);
         }
         let named = call.groups.iter().map(|(id, wanted)| match wanted {
             Ok(Wanted::These(partitions)) => id.len() + size_of_val(&**partitions),
@@ -109,7 +109,7 @@ impl ShareOffsetCalls {
         let Some(Queued { to, call, charge }) = self.queued.pop_front() else { return };
         let ShareOffsetsCall { groups, respond } = call;
         let key = self.calls.insert(Call {
-            client: (to, respond),
+            client: Responder { to, respond },
             ids: groups.iter().map(|(id, _)| id.clone()).collect(),
             offsets: vec![Ok(Vec::new()); groups.len()],
             entries: 0,
@@ -137,7 +137,8 @@ impl ShareOffsetCalls {
     pub fn listed(
         &mut self,
         cx: &mut Context<'_>,
-        (key, at): (Key, usize),
+        key: ShareOffsetsKey,
+        at: usize,
         answer: Result<Answer, ErrorCode>,
     ) {
         let partitions = answer.map(|answer| match answer.into_group() {
@@ -150,7 +151,7 @@ impl ShareOffsetCalls {
     fn read_states(
         &mut self,
         cx: &mut Context<'_>,
-        key: Key,
+        key: ShareOffsetsKey,
         at: usize,
         partitions: Result<Vec<PartitionId>, ErrorCode>,
     ) {
@@ -194,7 +195,9 @@ impl ShareOffsetCalls {
     pub fn state_read(
         &mut self,
         cx: &mut Context<'_>,
-        (key, at, entry): (Key, usize, usize),
+        key: ShareOffsetsKey,
+        at: usize,
+        entry: usize,
         result: StateResult,
     ) {
         let Some(call) = self.calls.get_mut(key) else { return };
@@ -212,7 +215,7 @@ impl ShareOffsetCalls {
     }
 
     /// One broker has answered for the partitions that it leads.
-    pub fn ends_found(&mut self, cx: &mut Context<'_>, key: Key, ends: Ends) {
+    pub fn ends_found(&mut self, cx: &mut Context<'_>, key: ShareOffsetsKey, ends: Ends) {
         if let Some(known) = self.calls.get_mut(key).and_then(|call| call.ends.as_mut()) {
             known.extend(ends.into_iter().map(|(of, end)| ((of.topic, of.index), end)));
         }
@@ -220,7 +223,7 @@ impl ShareOffsetCalls {
     }
 
     /// Counts an answer. After the last one of a round, begins the next round or replies.
-    fn answered(&mut self, cx: &mut Context<'_>, key: Key) {
+    fn answered(&mut self, cx: &mut Context<'_>, key: ShareOffsetsKey) {
         let Some(call) = self.calls.get_mut(key) else { return };
         call.outstanding -= 1;
         if call.outstanding == 0 && call.ends.is_none() {
@@ -243,7 +246,7 @@ impl ShareOffsetCalls {
 }
 
 impl Call {
-    fn ask_leaders(&mut self, cx: &mut Context<'_>, call: Key) {
+    fn ask_leaders(&mut self, cx: &mut Context<'_>, call: ShareOffsetsKey) {
         let offsets = self.offsets.iter().flatten().flatten();
         let wanted: BTreeSet<PartitionId> =
             offsets.filter(|it| it.lag.is_err()).map(|it| it.partition).collect();

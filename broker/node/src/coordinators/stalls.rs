@@ -14,7 +14,7 @@
 
 use ringlog_coordinators::{Answer, Event, QueryKind, Ticket, group};
 use ringlog_metadata::internal_topics::Kind;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{CallerKey, LogKey};
 use ringlog_shard::panics::contain;
 use ringlog_wire::error::ErrorCode;
 
@@ -37,7 +37,7 @@ pub(super) struct Unreplicated {
 
 impl Coordinators {
     /// Whether a coordinator's log has records that are not going to be committed soon.
-    fn is_stalled(&self, cx: &Context<'_>, slot: Key) -> bool {
+    fn is_stalled(&self, cx: &Context<'_>, slot: LogKey) -> bool {
         let Some((coordinator, hosted)) = self.by_log.get(&slot).zip(cx.logs.get(slot)) else {
             return false;
         };
@@ -51,7 +51,7 @@ impl Coordinators {
 
     /// Starts a timeout for the records that wait for replicas, unless one runs for older records.
     /// Without a controller, dead followers stay in the ISR, so only this timeout ends the wait.
-    pub(super) fn watch_replication(&mut self, cx: &Context<'_>, slot: Key) {
+    pub(super) fn watch_replication(&mut self, cx: &Context<'_>, slot: LogKey) {
         let Some((coordinator, hosted)) = self.by_log.get_mut(&slot).zip(cx.logs.get(slot)) else {
             return;
         };
@@ -71,7 +71,7 @@ impl Coordinators {
     }
 
     /// If the log is stalled, reloads the committed state and answers all waiting requests.
-    pub(super) fn reload_if_stalled(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub(super) fn reload_if_stalled(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let Some(coordinator) = self.by_log.get(&slot).filter(|it| it.is_serving()) else { return };
         if cx.world.stopping || !self.is_stalled(cx, slot) {
             return;
@@ -85,7 +85,9 @@ impl Coordinators {
         }
         for ticket in waiting {
             // A coordinator that has failed meanwhile has answered all of its requests.
-            let Some(pending) = self.callers.get_mut(Key::from_u64(ticket.0)) else { continue };
+            let Some(pending) = self.callers.get_mut(CallerKey::from_u64(ticket.0)) else {
+                continue;
+            };
             match pending.query.take() {
                 Some(query) => self.answer_while_loading(cx, slot, ticket, *query),
                 None => self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable)),
@@ -97,7 +99,7 @@ impl Coordinators {
     /// can answer it if the log stalls.
     pub(super) fn keep_query(&mut self, cx: &Context<'_>, ticket: Ticket, event: &Event) {
         if event.query().is_some()
-            && let Some(pending) = self.callers.get_mut(Key::from_u64(ticket.0))
+            && let Some(pending) = self.callers.get_mut(CallerKey::from_u64(ticket.0))
             && let Some(hosted) = cx.logs.get(pending.slot)
             && hosted.partition.high_watermark() < hosted.partition.log.end_offset()
             && !hosted.partition.followers().is_empty()
@@ -110,7 +112,7 @@ impl Coordinators {
     pub(super) fn answer_while_loading(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         ticket: Ticket,
         event: Event,
     ) {
@@ -123,7 +125,7 @@ impl Coordinators {
     fn ask_committed_state(
         &mut self,
         cx: &Context<'_>,
-        slot: Key,
+        slot: LogKey,
         event: Event,
     ) -> Result<Answer, ErrorCode> {
         let is_stalled = self.is_stalled(cx, slot);

@@ -5,7 +5,7 @@ use std::sync::mpsc::Sender;
 
 use ringlog_coordinators::share::state::{ShareKey, StateRequest, StateResult};
 use ringlog_metrics::groups::{GroupCursor, GroupPage, ShareProgress};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::ProgressCallKey;
 use ringlog_shard::panics::contain;
 
 use super::{Coordinators, panics};
@@ -32,7 +32,7 @@ impl Coordinators {
     }
 
     /// Passes a share coordinator's answer on. The thread that asked may have given up waiting.
-    pub fn progress_answered(&mut self, call: Key, result: StateResult) {
+    pub fn progress_answered(&mut self, call: ProgressCallKey, result: StateResult) {
         let (Some((key, to)), Ok(state)) = (self.progress_calls.remove(call), result) else {
             return;
         };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_storage::ReadError;
 
 use crate::context::Context;
@@ -13,11 +13,11 @@ const PLACES_MAX: usize = 1024;
 
 /// The places that were logged: log, base offset of the segment, position.
 #[derive(Debug, Default)]
-pub struct Corruptions(BTreeSet<(Key, i64, u64)>);
+pub struct Corruptions(BTreeSet<(LogKey, i64, u64)>);
 
 impl Corruptions {
     /// A read of the log in `slot` has failed with `error`, which need not mean damage.
-    pub fn report(&mut self, cx: &mut Context<'_>, slot: Key, error: &ReadError) {
+    pub fn report(&mut self, cx: &mut Context<'_>, slot: LogKey, error: &ReadError) {
         let (base_offset, position, bytes, what) = match *error {
             ReadError::Corrupt { base_offset, position } => {
                 (base_offset, position, format!("{position}.."), "no valid batch at this position")

@@ -12,7 +12,7 @@ use std::io;
 use ringlog_dirs::scheduler::Class;
 use ringlog_metrics::DiskKindOf;
 use ringlog_partition::replica::read_error;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::Queue;
 use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_shard::fs::{self, File, OpenMode};
@@ -26,7 +26,7 @@ use crate::disk::corruption::Corruptions;
 use crate::files::read::{
     BlockingRead, ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read,
 };
-use crate::files::read_cache::SegmentOffset;
+use crate::files::read_cache::{Segment, SegmentOffset};
 use crate::files::segment_file::open_segment;
 use crate::memory::account::Use;
 use crate::message::Completion;
@@ -208,7 +208,11 @@ impl DiskReader {
                 self.read_again(cx, read);
             }
             BlockingRead::File(id, Ok(file)) => {
-                cx.disk.handles.keep_reader(cx.core.now(), (read.slot, id), file);
+                cx.disk.handles.keep_reader(
+                    cx.core.now(),
+                    Segment { slot: read.slot, file: id },
+                    file,
+                );
                 self.start_read(cx, read);
             }
             BlockingRead::Index(id, Ok((index, timeindex))) => {
@@ -226,7 +230,8 @@ impl DiskReader {
     }
 
     pub fn read_failed(&mut self, cx: &mut Context<'_>, read: &ColdRead, error: &io::Error) {
-        let is_retired = read.file().is_some_and(|file| cx.logs.is_retired((read.slot, file)));
+        let is_retired =
+            read.file().is_some_and(|file| cx.logs.is_retired(Segment { slot: read.slot, file }));
         if error.kind() == io::ErrorKind::NotFound && is_retired {
             // The segment was deleted after the read was planned, so ask the log for a new plan.
             return self.read_again(cx, read.clone());
@@ -336,9 +341,9 @@ fn class_of(read: &ColdRead) -> Class {
 }
 
 /// A handle to read that segment with, if one is open.
-fn read_handle(cx: &Context<'_>, slot: Key, id: FileId) -> Option<File> {
+fn read_handle(cx: &Context<'_>, slot: LogKey, id: FileId) -> Option<File> {
     let writing = cx.logs.get(slot)?.file(id);
-    writing.or(cx.disk.handles.reader((slot, id))).cloned()
+    writing.or(cx.disk.handles.reader(Segment { slot, file: id })).cloned()
 }
 
 fn read_blocking(

@@ -1,12 +1,13 @@
-//! Keeps the [free space](ringlog_dirs::space) up to date: once a second, and sooner the faster the volume
-//! fills. Shard 0 tells the operator when producers are refused and when they resume.
+//! Keeps the [free space](ringlog_dirs::space) up to date: once a second, and sooner the faster the
+//! volume fills. Shard 0 tells the operator when producers are refused and when they resume.
 
 use std::sync::Arc;
 
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::space::Preallocation;
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metrics::offline::Cause;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::Queue;
 use ringlog_storage::{DiskKind, DiskOp};
 
@@ -26,14 +27,14 @@ const QUIET_TICKS: u32 = 3;
 /// One shard's state for measuring the free space of one log directory.
 #[derive(Debug)]
 pub struct SpaceMonitor {
-    dir: usize,
+    dir: DirIndex,
     is_measuring: bool,
     /// Ticks until the logged shortage counts as over; 0 if there is none.
     shortage_ticks: u32,
 }
 
 impl SpaceMonitor {
-    pub fn new(dir: usize) -> SpaceMonitor {
+    pub fn new(dir: DirIndex) -> SpaceMonitor {
         SpaceMonitor { dir, is_measuring: false, shortage_ticks: 0 }
     }
 
@@ -44,7 +45,7 @@ impl SpaceMonitor {
             cx.disk.dirs[self.dir].deleted_files.hurry();
         }
         settle(cx, self.dir);
-        if cx.world.shard == 0 {
+        if cx.world.shard == ShardId::FIRST {
             self.report(cx, is_full);
             self.measure(cx, is_full);
         }
@@ -99,7 +100,7 @@ impl SpaceMonitor {
     }
 }
 
-fn settle(cx: &mut Context<'_>, dir: usize) {
+fn settle(cx: &mut Context<'_>, dir: DirIndex) {
     let account = &mut cx.disk.dirs[dir].space;
     if account.is_settled() {
         return;
@@ -111,7 +112,7 @@ fn settle(cx: &mut Context<'_>, dir: usize) {
 }
 
 /// Charges the space that `op` preallocates, if any. Returns false if there is not enough space.
-pub fn may_preallocate(cx: &mut Context<'_>, slot: Key, op: &DiskOp<LogWrite>) -> bool {
+pub fn may_preallocate(cx: &mut Context<'_>, slot: LogKey, op: &DiskOp<LogWrite>) -> bool {
     let bytes = match op.kind {
         DiskKind::Create { size, .. } => size,
         DiskKind::Allocate { from, to } => to - from,

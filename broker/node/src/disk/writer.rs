@@ -15,9 +15,10 @@ use ringlog_config::Io;
 use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
 use ringlog_dirs::log_dirs::Growth;
 use ringlog_dirs::scheduler::{BEHIND_BYTES_MIN, Class, Ticket};
+use ringlog_ids::DirIndex;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::{DiskBegun, DiskKindOf};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{DiskWorkKey, LogKey};
 use ringlog_shard::Queue;
 use ringlog_shard::fs::{DataDir, OpenMode};
 use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
@@ -40,19 +41,19 @@ pub struct DiskWriter {
     /// A buffer for one log's operations; only its capacity is kept.
     ops: Vec<DiskOp<LogWrite>>,
     /// Requests to open a segment that wait for a descriptor, oldest first.
-    opens: VecDeque<(Key, DiskOp<LogWrite>)>,
+    opens: VecDeque<(LogKey, DiskOp<LogWrite>)>,
     /// The logs whose write handles are the next candidates for eviction.
-    candidates: Vec<Key>,
+    candidates: Vec<LogKey>,
     /// Jobs that failed for lack of descriptors or disk space, with their directories and tokens.
     /// The next tick retries them.
-    retries: Vec<(usize, u64, FileJob)>,
+    retries: Vec<(DirIndex, u64, FileJob)>,
     /// Followers whose checkpoint has failed, and that fetch no more until one succeeds.
-    checkpoint_retries: Vec<Key>,
+    checkpoint_retries: Vec<LogKey>,
 }
 
 impl DiskWriter {
     /// Submits a log's pending disk operations, at once or through the scheduler's queue.
-    pub fn commit(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn commit(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &hosted.partition.log;
         let now = cx.core.now();
@@ -67,7 +68,7 @@ impl DiskWriter {
     }
 
     /// Submits the operations of a log that has waited in the scheduler's queue.
-    pub fn start_commit(&mut self, cx: &mut Context<'_>, slot: Key, class: Class) {
+    pub fn start_commit(&mut self, cx: &mut Context<'_>, slot: LogKey, class: Class) {
         if let Some(hosted) = cx.logs.get_mut(slot) {
             hosted.waits_to_write[class as usize] = false;
             self.submit(cx, slot, Some(class));
@@ -76,7 +77,7 @@ impl DiskWriter {
 
     /// Submits a log's pending disk operations. The writes count against the `queue` that the log
     /// comes from.
-    fn submit(&mut self, cx: &mut Context<'_>, slot: Key, queue: Option<Class>) {
+    fn submit(&mut self, cx: &mut Context<'_>, slot: LogKey, queue: Option<Class>) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         // A busy log would never be quiet enough to be moved. Its closing writes the rest.
         if hosted.is_switching() && !hosted.partition.log.needs_journal() && !cx.world.stopping {
@@ -98,7 +99,7 @@ impl DiskWriter {
     fn submit_op(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         mut op: DiskOp<LogWrite>,
         queue: Option<Class>,
     ) {
@@ -129,7 +130,7 @@ impl DiskWriter {
     }
 
     /// Starts an operation on the ring or a helper thread; its completion carries the token.
-    fn start_op(&mut self, cx: &mut Context<'_>, slot: Key, op: DiskOp<LogWrite>, token: u64) {
+    fn start_op(&mut self, cx: &mut Context<'_>, slot: LogKey, op: DiskOp<LogWrite>, token: u64) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let home = hosted.dir;
         let log_dir = &cx.shared.dirs.open[hosted.dir];
@@ -188,7 +189,7 @@ impl DiskWriter {
                 // Acknowledgements wait for a new segment. When many logs roll at once, the other
                 // helpers are all flushing their indexes.
                 let queue = if opens { Queue::Urgent } else { Queue::Unordered };
-                spawn_job_on(cx, (home, queue), token, Box::new(job));
+                spawn_job_on(cx, home, queue, token, Box::new(job));
             }
         }
     }
@@ -207,7 +208,7 @@ impl DiskWriter {
         );
     }
 
-    fn log_done(&mut self, cx: &mut Context<'_>, slot: Key, id: u64, result: io::Result<u32>) {
+    fn log_done(&mut self, cx: &mut Context<'_>, slot: LogKey, id: u64, result: io::Result<u32>) {
         let result = result.map(|_| ()).map_err(|error| disk_error(&error));
         self.log_settled(cx, slot, DiskDone { id, result });
     }
@@ -216,7 +217,8 @@ impl DiskWriter {
     pub fn blocking_done(
         &mut self,
         cx: &mut Context<'_>,
-        (dir, token): (usize, u64),
+        dir: DirIndex,
+        token: u64,
         job: FileJob,
         result: Result<Option<SegmentFile>, DiskError>,
     ) {
@@ -225,7 +227,7 @@ impl DiskWriter {
             cx.refused(Lack::Descriptors, Fault::Broker, &"the files of its partitions");
             return self.retries.push((dir, token, job));
         }
-        let work = cx.disk.in_flight.remove(Key::from_u64(token));
+        let work = cx.disk.in_flight.remove(DiskWorkKey::from_u64(token));
         let Some(DiskWork::Log(LogOp { slot, id, file: segment, begun, .. })) = work else {
             return tracing::error!(
                 token,
@@ -241,7 +243,7 @@ impl DiskWriter {
         self.log_settled(cx, slot, DiskDone { id, result });
     }
 
-    fn log_settled(&mut self, cx: &mut Context<'_>, slot: Key, done: DiskDone) {
+    fn log_settled(&mut self, cx: &mut Context<'_>, slot: LogKey, done: DiskDone) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &mut hosted.partition.log;
         let error = done.result.err();
@@ -280,7 +282,7 @@ impl DiskWriter {
 
     fn evict_write_handle(&mut self, cx: &mut Context<'_>) {
         if self.candidates.is_empty() {
-            let is_open = |slot: &Key| cx.logs.get(*slot).is_some_and(|it| !it.files.is_empty());
+            let is_open = |slot: &LogKey| cx.logs.get(*slot).is_some_and(|it| !it.files.is_empty());
             self.candidates = cx.logs.keys().filter(is_open).collect();
         }
         let Some(slot) = self.candidates.pop() else { return };
@@ -319,7 +321,7 @@ impl DiskWriter {
 
 /// Flushes a log after each quarter of a journal. A device with a large cache would otherwise stand
 /// still for seconds at the next roll or checkpoint, which no journal can bridge.
-fn drain_device(cx: &mut Context<'_>, slot: Key, written: usize) {
+fn drain_device(cx: &mut Context<'_>, slot: LogKey, written: usize) {
     let Some(hosted) = cx.logs.get_mut(slot) else { return };
     let unflushed = &mut cx.disk.dirs[hosted.dir].unflushed_bytes;
     *unflushed += written as u64;
@@ -362,11 +364,11 @@ fn kind_of(kind: &DiskKind<LogWrite>) -> DiskKindOf {
 
 /// Runs an operation that io_uring lacks on a helper thread. Order does not matter: the operations
 /// that a log issues together may complete in any order, which the log's simulator tests.
-fn spawn_job(cx: &mut Context<'_>, dir: usize, token: u64, job: FileJob) {
-    spawn_job_on(cx, (dir, Queue::Unordered), token, job);
+fn spawn_job(cx: &mut Context<'_>, dir: DirIndex, token: u64, job: FileJob) {
+    spawn_job_on(cx, dir, Queue::Unordered, token, job);
 }
 
-fn spawn_job_on(cx: &mut Context<'_>, (dir, queue): (usize, Queue), token: u64, job: FileJob) {
+fn spawn_job_on(cx: &mut Context<'_>, dir: DirIndex, queue: Queue, token: u64, job: FileJob) {
     cx.spawn(dir, queue, move || {
         let result = job().map_err(|error| disk_error(&error));
         Completion::LogOp { dir, token, job, result }

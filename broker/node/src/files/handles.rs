@@ -13,10 +13,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_net::connections::Connections;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
 use ringlog_storage::FileId;
 
+use crate::files::read_cache::Segment;
 use crate::files::segment_file::{Lease, SegmentFile};
 
 /// Descriptors that a log may need: two to write while it rolls, and one to read.
@@ -37,9 +38,9 @@ pub struct Handles {
     /// Its clones count the descriptors that are open for writing, or being opened.
     pub writing: Lease,
 
-    reading: BTreeMap<(Key, FileId), File>,
+    reading: BTreeMap<Segment, File>,
     /// When each read handle was opened, oldest first. Some may be closed already.
-    opened: VecDeque<(Instant, (Key, FileId))>,
+    opened: VecDeque<(Instant, Segment)>,
 }
 
 impl Handles {
@@ -49,7 +50,7 @@ impl Handles {
     }
 
     /// Keeps a handle for reading; the oldest makes room for it.
-    pub fn keep_reader(&mut self, now: Instant, segment: (Key, FileId), file: File) {
+    pub fn keep_reader(&mut self, now: Instant, segment: Segment, file: File) {
         while self.opened.len() >= self.budget / PER_LOG && self.close_oldest_reader() {}
         if self.reading.insert(segment, file).is_none() {
             self.opened.push_back((now, segment));
@@ -57,13 +58,13 @@ impl Handles {
     }
 
     /// Closes the read handles of a log: deleted files take space until then.
-    pub fn close_readers(&mut self, slot: Key) {
-        let of_log = (slot, FileId(0))..=(slot, FileId(u32::MAX));
+    pub fn close_readers(&mut self, slot: LogKey) {
+        let of_log = Segment { slot, file: FileId(0) }..=Segment { slot, file: FileId(u32::MAX) };
         self.reading.extract_if(of_log, |_, _| true).for_each(drop);
     }
 
     /// An open handle for reading that segment, if there is one.
-    pub fn reader(&self, segment: (Key, FileId)) -> Option<&File> {
+    pub fn reader(&self, segment: Segment) -> Option<&File> {
         self.reading.get(&segment)
     }
 

@@ -3,14 +3,14 @@
 use std::io;
 
 use ringlog_partition::replica::pusher::LinkId;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{FetchKey, LogKey, OffsetLookupKey};
 use ringlog_shard::buf::Slice;
 use ringlog_shard::fs::File;
 use ringlog_storage::{DiskPlan, FileId, ReadPlan, TimeAnswer};
 use ringlog_wire::batch::BatchError;
 use ringlog_wire::link::StreamId;
 
-use crate::files::read_cache::SegmentOffset;
+use crate::files::read_cache::{Segment, SegmentOffset};
 use crate::memory::account::Charge;
 
 /// Read buffers, including those of the read cache, may use 1/2 of the pool. So clients that fetch
@@ -21,18 +21,37 @@ pub const READING_SHARE: usize = 2;
 /// The most bytes in one disk read, which is the capacity of a read buffer.
 pub const READ_BYTES_MAX: usize = 1 << 20;
 
+/// One partition of a fetch, in one of the fetch's passes over its partitions.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchEntry {
+    pub request: FetchKey,
+    /// A result for an earlier pass than the current one is ignored.
+    pub pass: u32,
+    /// The partition's position in the fetch.
+    pub at: usize,
+}
+
+/// A coordinator, from the start of its load until it is unloaded. A late result for an earlier
+/// coordinator of the same log does not match it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Incarnation {
+    /// The coordinator's log.
+    pub slot: LogKey,
+    /// Counts the loads of the shard.
+    pub number: u64,
+}
+
 /// The request that a read serves.
 #[derive(Clone, Copy, Debug)]
-
 pub enum ReadFor {
-    /// Entry `at` of a fetch, in the given pass.
-    Fetch { request: Key, pass: u32, at: usize, from: i64, upto: i64, bytes_max: usize },
-    /// The load of a coordinator, identified by its log and its incarnation.
-    Load { slot: Key, incarnation: u64, from: i64, upto: i64, bytes_max: usize },
+    /// One partition of a fetch.
+    Fetch { entry_ref: FetchEntry, from: i64, upto: i64, bytes_max: usize },
+    /// The load of a coordinator.
+    Load { incarnation: Incarnation, from: i64, upto: i64, bytes_max: usize },
     /// The next push of a stream on a peer link, from the log in `slot`.
-    Push { link: LinkId, stream: StreamId, slot: Key, from: i64, upto: i64, bytes_max: usize },
+    Push { link: LinkId, stream: StreamId, slot: LogKey, from: i64, upto: i64, bytes_max: usize },
     /// A search by time.
-    Offsets { request: Key, at: usize, target: i64, from: i64, upto: i64 },
+    Offsets { request: OffsetLookupKey, at: usize, target: i64, from: i64, upto: i64 },
 }
 
 impl ReadFor {
@@ -52,7 +71,7 @@ impl ReadFor {
 #[derive(Clone, Debug)]
 pub struct ColdRead {
     /// The log.
-    pub slot: Key,
+    pub slot: LogKey,
     /// The request that the read serves.
     pub purpose: ReadFor,
     /// The next step of the read.
@@ -63,7 +82,8 @@ impl ColdRead {
     /// Where the wanted records begin. Returns `None` for a timestamp search, and if the plan needs
     /// no file.
     pub fn start(&self) -> Option<SegmentOffset> {
-        Some(((self.slot, self.file()?), self.purpose.range()?.0))
+        let segment = Segment { slot: self.slot, file: self.file()? };
+        Some(SegmentOffset { segment, offset: self.purpose.range()?.0 })
     }
 
     /// The segment that the plan reads, if it needs a file.
@@ -87,10 +107,10 @@ pub enum ReadOwner {
 
 impl ReadOwner {
     /// The slot of the log that is read.
-    pub fn slot(&self) -> Key {
+    pub fn slot(&self) -> LogKey {
         match self {
             ReadOwner::Request(read) => read.slot,
-            ReadOwner::Ahead(((slot, _), _), _) => *slot,
+            ReadOwner::Ahead(start, _) => start.segment.slot,
         }
     }
 

@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::FileId;
 use ringlog_wire::batch::BatchHeader;
@@ -31,9 +31,24 @@ const SCAN_SHARE: usize = 4;
 const AHEAD_SHARE: usize = 8;
 
 /// A segment of an open log: the log's slot and the segment's file.
-pub type Segment = (Key, FileId);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Segment {
+    pub slot: LogKey,
+    pub file: FileId,
+}
+
+impl Segment {
+    pub fn at(self, offset: i64) -> SegmentOffset {
+        SegmentOffset { segment: self, offset }
+    }
+}
+
 /// An offset in a segment.
-pub type SegmentOffset = (Segment, i64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SegmentOffset {
+    pub segment: Segment,
+    pub offset: i64,
+}
 
 /// The place in a segment's file where a run ends and the next batch begins.
 #[derive(Clone, Copy, Debug)]
@@ -127,16 +142,16 @@ impl ReadCache {
 
     /// The key of the run that can serve this offset.
     pub fn find(&self, at: SegmentOffset) -> Option<SegmentOffset> {
-        self.last_run(at).filter(|(_, run)| at.1 < run.end.offset).map(|(key, _)| *key)
+        self.last_run(at).filter(|(_, run)| at.offset < run.end.offset).map(|(key, _)| *key)
     }
 
     /// The end of the run that a read from this offset would continue.
     pub fn continued(&self, at: SegmentOffset) -> Option<RunEnd> {
-        self.last_run(at).map(|(_, run)| run.end).filter(|end| end.offset == at.1)
+        self.last_run(at).map(|(_, run)| run.end).filter(|end| end.offset == at.offset)
     }
 
     fn last_run(&self, at: SegmentOffset) -> Option<(&SegmentOffset, &Run)> {
-        self.runs.range((at.0, i64::MIN)..=at).next_back()
+        self.runs.range(at.segment.at(i64::MIN)..=at).next_back()
     }
 
     /// Keeps the verified `batches` that a read from `start` has found. They lie in a buffer of
@@ -144,19 +159,20 @@ impl ReadCache {
     pub fn insert(
         &mut self,
         start: SegmentOffset,
-        (batches, end): (Slice, RunEnd),
+        batches: Slice,
+        end: RunEnd,
         memory_bytes: usize,
         now: u64,
     ) {
         if self.last_run(start).is_some_and(|(_, run)| run.end.offset >= end.offset) {
             return;
         }
-        while let Some((&key, run)) = self.runs.range(start..(start.0, end.offset)).next()
+        while let Some((&key, run)) = self.runs.range(start..start.segment.at(end.offset)).next()
             && run.end.offset <= end.offset
         {
             self.take(key);
         }
-        let served = start.1;
+        let served = start.offset;
         let is_reused = false;
         self.put(start, Run { batches, end, memory_bytes, served, is_reused, used_at: now });
     }
@@ -165,14 +181,16 @@ impl ReadCache {
     /// at most `bytes_max`, but the first batch may have any size.
     pub fn read(
         &mut self,
-        (segment, mut from): SegmentOffset,
+        start: SegmentOffset,
         upto: i64,
         bytes_max: usize,
         now: u64,
     ) -> Option<Hit> {
+        let segment = start.segment;
+        let mut from = start.offset;
         let mut hit = Hit { slices: Vec::new(), ahead: from, next: from };
         let mut left = bytes_max;
-        while let Some(key) = self.find((segment, from)) {
+        while let Some(key) = self.find(segment.at(from)) {
             let is_first = hit.slices.is_empty();
             let (range, next) = self.runs[&key].select(from, upto, left, is_first);
             if range.is_empty() && !is_first {
@@ -213,10 +231,10 @@ impl ReadCache {
     pub fn free_segments(&mut self, is_gone: impl Fn(Segment) -> bool) {
         let mut after = Bound::Unbounded;
         while let Some((&key, _)) = self.runs.range((after, Bound::Unbounded)).next() {
-            if is_gone(key.0) {
+            if is_gone(key.segment) {
                 drop(self.take(key))
             } else {
-                after = Bound::Excluded((key.0, i64::MAX));
+                after = Bound::Excluded(key.segment.at(i64::MAX));
             }
         }
     }

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 
 /// The most bytes that a round leaves above the recovery points of a shard's logs.
 const SCAN_BYTES_MAX: u64 = 256 << 20;
@@ -17,12 +17,12 @@ const TURNS_PER_ROUND: usize = 16;
 /// Remembers whose turn it is.
 #[derive(Debug, Default)]
 pub struct CheckpointChoice {
-    last_turn: Option<Key>,
+    last_turn: Option<LogKey>,
 }
 
 impl CheckpointChoice {
     /// Chooses among the `logs` that have grown, each given with its bytes since its checkpoint.
-    pub fn next_round(&mut self, mut logs: Vec<(Key, u64)>) -> BTreeSet<Key> {
+    pub fn next_round(&mut self, mut logs: Vec<(LogKey, u64)>) -> BTreeSet<LogKey> {
         let mut chosen = BTreeSet::new();
         let mut others = Vec::new();
         let mut scan_bytes: u64 = logs.iter().map(|(_, bytes)| bytes).sum();
@@ -47,8 +47,8 @@ impl CheckpointChoice {
 mod tests {
     use super::*;
 
-    fn logs(count: u64, bytes: u64) -> Vec<(Key, u64)> {
-        (0..count).map(|number| (Key::from_u64(number), bytes)).collect()
+    fn logs(count: u64, bytes: u64) -> Vec<(LogKey, u64)> {
+        (0..count).map(|number| (LogKey::from_u64(number), bytes)).collect()
     }
 
     #[test]

@@ -16,11 +16,12 @@ use std::sync::Arc;
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_dirs::blocking::carry_out;
 use ringlog_dirs::log_dirs::LogDir;
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{PartitionEnd, Step};
 use ringlog_partition::replica::Role;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::Queue;
 use ringlog_wire::ErrorCode;
 
@@ -44,7 +45,7 @@ type Ends = HashMap<TopicPartition, PartitionEnd>;
 /// The checkpoint files of one log directory.
 #[derive(Debug, Default)]
 struct Files {
-    dir: usize,
+    dir: DirIndex,
     dirty: bool,
     writing: bool,
     /// The time since which every write has failed, in steady-clock milliseconds.
@@ -54,9 +55,9 @@ struct Files {
     /// The write in flight removes deleted topics.
     writes_deletions: bool,
     /// The operations that wait for the next write, each with the shard to notify.
-    waiting: Vec<(usize, AfterCheckpoint)>,
+    waiting: Vec<(ShardId, AfterCheckpoint)>,
     /// The operations that wait for the write in flight.
-    in_write: Vec<(usize, AfterCheckpoint)>,
+    in_write: Vec<(ShardId, AfterCheckpoint)>,
 }
 
 impl Checkpoints {
@@ -66,7 +67,7 @@ impl Checkpoints {
         let homes = cx.shared.dirs.homes();
         // A new directory has no files yet. It gets them while there are inodes for them.
         let files = |dir| Files { dir, dirty: homes.count(dir) == 0, ..Files::default() };
-        self.dirs = (0..cx.disk.dirs.len()).map(files).collect();
+        self.dirs = DirIndex::all(cx.disk.dirs.len()).map(files).collect();
         self.ends = ends.into_iter().collect();
     }
 
@@ -74,7 +75,7 @@ impl Checkpoints {
     pub fn report(cx: &mut Context<'_>, unopened: Vec<(TopicPartition, PartitionEnd)>) {
         let mut ends = unopened;
         let mut unsaved = BTreeMap::<_, Vec<_>>::new();
-        for slot in cx.logs.keys().collect::<Vec<Key>>() {
+        for slot in cx.logs.keys().collect::<Vec<LogKey>>() {
             let Some(hosted) = cx.logs.get_mut(slot) else { continue };
             let log = &hosted.partition.log;
             let flushed = log.recovery_point();
@@ -91,10 +92,13 @@ impl Checkpoints {
         }
 
         if !ends.is_empty() {
-            cx.post(0, Message::RecoveryPoints(ends));
+            cx.post(ShardId::FIRST, Message::RecoveryPoints(ends));
         }
         for (dir, starts) in unsaved {
-            cx.post(0, Message::SaveCheckpoints(dir, AfterCheckpoint::LogStarts(starts)));
+            cx.post(
+                ShardId::FIRST,
+                Message::SaveCheckpoints(dir, AfterCheckpoint::LogStarts(starts)),
+            );
         }
     }
 
@@ -109,7 +113,7 @@ impl Checkpoints {
             }
         }
         if !ends.is_empty() {
-            cx.post(0, Message::RecoveryPoints(ends));
+            cx.post(ShardId::FIRST, Message::RecoveryPoints(ends));
         }
     }
 
@@ -124,7 +128,13 @@ impl Checkpoints {
 
     /// Writes the offsets that shard `from` has just reported to the files of `dir`, and answers
     /// that shard after the write.
-    pub fn save(&mut self, cx: &mut Context<'_>, from: usize, dir: usize, of: AfterCheckpoint) {
+    pub fn save(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: ShardId,
+        dir: DirIndex,
+        of: AfterCheckpoint,
+    ) {
         let files = &mut self.dirs[dir];
         files.waiting.push((from, of));
         files.dirty = true;
@@ -149,12 +159,14 @@ impl Checkpoints {
     }
 
     /// Whether the files of `dir` may still name a deleted topic.
-    pub fn names_deleted(&self, dir: usize) -> bool {
-        self.dirs.get(dir).is_some_and(|files| files.has_deletions || files.writes_deletions)
+    pub fn names_deleted(&self, dir: DirIndex) -> bool {
+        self.dirs
+            .get(dir.index())
+            .is_some_and(|files| files.has_deletions || files.writes_deletions)
     }
 
     /// Handles the end of a write. A failed write is retried at the next tick.
-    pub fn written(&mut self, cx: &mut Context<'_>, dir: usize, result: io::Result<()>) {
+    pub fn written(&mut self, cx: &mut Context<'_>, dir: DirIndex, result: io::Result<()>) {
         let files = &mut self.dirs[dir];
         files.answer(cx, result.is_ok());
         match result {

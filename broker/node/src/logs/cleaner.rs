@@ -17,9 +17,10 @@ use std::time::{Duration, Instant};
 use ringlog_config::random_uuid;
 use ringlog_dirs::blocking::BlockingDisk;
 use ringlog_dirs::space::DiskSpace;
+use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::rules::CleanerSettings;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::Queue;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, STEP_READ_BYTES_MAX, Swap, Traffic};
 use ringlog_storage::{DiskError, DiskErrorKind};
@@ -48,13 +49,13 @@ pub struct LogCleaner {
     /// When the cleaner last looked for a log to compact, in steady-clock milliseconds.
     idle_since_ms: Option<i64>,
     /// Logs with a corrupt file. They are skipped until they are repaired or opened again.
-    uncleanable: BTreeSet<Key>,
+    uncleanable: BTreeSet<LogKey>,
     /// Logs whose last round failed with a disk error, with the time of the failure in steady-clock
     /// milliseconds. Such a log is skipped for `log.cleaner.backoff.ms`. It is also never retried
     /// directly after a failed round, because failing logs could otherwise starve the healthy ones.
-    postponed: BTreeMap<Key, i64>,
+    postponed: BTreeMap<LogKey, i64>,
     /// The sizes of the compacted logs at the last tick, bytes.
-    sizes: BTreeMap<Key, u64>,
+    sizes: BTreeMap<LogKey, u64>,
     /// How fast the compacted logs grew between the last two ticks, in bytes per second.
     growth: u64,
     /// The value of `log.cleaner.dedupe.buffer.size` about which the shard has warned.
@@ -62,7 +63,7 @@ pub struct LogCleaner {
 }
 
 struct Round {
-    slot: Key,
+    slot: LogKey,
     began: Instant,
     traffic: Traffic,
     /// The cleaner and its pending swap, if any. This is `None` while a job is running with them.
@@ -89,7 +90,7 @@ impl LogCleaner {
     }
 
     /// Lets a log be compacted again, because its damage was repaired.
-    pub fn repaired(&mut self, slot: Key) {
+    pub fn repaired(&mut self, slot: LogKey) {
         self.uncleanable.remove(&slot);
     }
 
@@ -98,7 +99,7 @@ impl LogCleaner {
         let sizes =
             cx.logs.keys().filter(|&slot| is_compacted(cx, slot)).filter_map(size).collect();
         let before = std::mem::replace(&mut self.sizes, sizes);
-        let grown = |(slot, bytes): (&Key, &u64)| bytes.checked_sub(*before.get(slot)?);
+        let grown = |(slot, bytes): (&LogKey, &u64)| bytes.checked_sub(*before.get(slot)?);
         self.growth = self.sizes.iter().filter_map(grown).sum();
     }
 
@@ -264,7 +265,7 @@ impl LogCleaner {
                 let took = cx.core.now() - began;
                 tracing::debug!(%partition, offset, read, written, ?took, "compacted");
                 let offsets = hosted.report_offsets();
-                cx.post(0, Message::RecoveryPoints(vec![offsets]));
+                cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![offsets]));
             }
             Err(CleanError::Disk(error)) => {
                 self.postponed.insert(slot, cx.core.steady_ms());
@@ -301,7 +302,7 @@ fn is_fully_replicated(cx: &Context<'_>, of: TopicPartition) -> bool {
 }
 
 /// Whether the log in `slot` is in service and its policy is to compact.
-fn is_compacted(cx: &Context<'_>, slot: Key) -> bool {
+fn is_compacted(cx: &Context<'_>, slot: LogKey) -> bool {
     cx.logs.get(slot).is_some_and(|hosted| {
         let log = &hosted.partition.log;
         log.config().cleanup.compact
@@ -345,7 +346,7 @@ fn step(
 
 fn finish_swap(
     cx: &mut Context<'_>,
-    slot: Key,
+    slot: LogKey,
     swap: &Swap,
     deleted: Result<Vec<PathBuf>, DiskError>,
 ) -> Result<(), DiskError> {

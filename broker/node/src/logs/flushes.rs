@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 
 use crate::context::Context;
 
 /// The timers of one shard, at most one for each log. Times are steady milliseconds.
 #[derive(Debug, Default)]
 pub struct FlushTimers {
-    by_time: BTreeSet<(i64, Key)>,
-    by_slot: BTreeMap<Key, i64>,
+    by_time: BTreeSet<(i64, LogKey)>,
+    by_slot: BTreeMap<LogKey, i64>,
 }
 
 impl FlushTimers {
     /// Starts the log's timer if it needs one, or shortens it if `flush.ms` was lowered.
-    pub fn after_commit(&mut self, cx: &Context<'_>, slot: Key) {
+    pub fn after_commit(&mut self, cx: &Context<'_>, slot: LogKey) {
         let Some(log) = cx.logs.get(slot).map(|hosted| &hosted.partition.log) else { return };
         let Some(ms) = log.config().flush.ms else { return };
         let due_ms = cx.core.steady_ms().saturating_add(ms);

@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 
 use crate::context::Context;
 
 /// Whether a reader has to wait at a gap between two segments, because it may be refilled.
-pub fn must_fill(cx: &mut Context<'_>, slot: Key, gap: Range<i64>) -> bool {
+pub fn must_fill(cx: &mut Context<'_>, slot: LogKey, gap: Range<i64>) -> bool {
     let is_suspect = cx.logs.get(slot).is_some_and(|it| it.partition.log.is_gap_suspect(gap.end));
     if is_suspect && other_replicas(cx, slot).is_empty() {
         give_up(cx, slot, gap);
@@ -17,7 +17,7 @@ pub fn must_fill(cx: &mut Context<'_>, slot: Key, gap: Range<i64>) -> bool {
 }
 
 /// Lets readers skip offsets that no replica has.
-pub fn give_up(cx: &mut Context<'_>, slot: Key, offsets: Range<i64>) {
+pub fn give_up(cx: &mut Context<'_>, slot: LogKey, offsets: Range<i64>) {
     let Some(log) = cx.logs.get_mut(slot).map(|it| &mut it.partition.log) else { return };
     log.accept_gap(offsets.end);
     cx.counters.faults.corrupt_reads += 1;
@@ -30,7 +30,7 @@ pub fn give_up(cx: &mut Context<'_>, slot: Key, offsets: Range<i64>) {
 }
 
 /// The other replicas of the log in `slot`.
-pub fn other_replicas(cx: &Context<'_>, slot: Key) -> Vec<i32> {
+pub fn other_replicas(cx: &Context<'_>, slot: LogKey) -> Vec<i32> {
     let of = cx.logs.get(slot).map(|hosted| hosted.of);
     let partition = of.and_then(|of| cx.world.image.partition(of.topic, of.index));
     let replicas = partition.iter().flat_map(|partition| &partition.replicas);

@@ -14,6 +14,7 @@ use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_config::random_uuid;
 use ringlog_dirs::blocking::{disk_error, partition_dir};
 use ringlog_dirs::log_dirs::LogDir;
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_metrics::offline::Cause;
@@ -22,7 +23,7 @@ use ringlog_partition::datadir;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::replica::lifecycle::{Attempt, ClosedLogs, REOPEN_AFTER_MS, retry_time};
 use ringlog_partition::replica::{Advanced, Partition, Role, TopicName};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_shard::Queue;
 use ringlog_storage::{
@@ -46,7 +47,7 @@ pub struct OpenedLog {
     /// The partition that the log belongs to.
     pub of: TopicPartition,
     /// The log directory. It is `None` if the replica may be in one that is absent.
-    pub dir: Option<usize>,
+    pub dir: Option<DirIndex>,
     /// The checkpointed offsets, kept for a retry if opening failed.
     pub hint: RecoveryHint,
     /// The log, or why there is none. `None`: it was not opened, because it is tiered.
@@ -87,7 +88,7 @@ impl Lifecycle {
             cx.disk.dirs[dir].fences.stranded.insert(of, leftover);
         }
         let Some(opened) = opened else { return self.withhold(cx, dir, of, hint) };
-        self.place_opened(cx, (dir, of), hint, opened);
+        self.place_opened(cx, dir, of, hint, opened);
     }
 
     fn leave_homeless(&mut self, cx: &mut Context<'_>, of: TopicPartition, cause: Cause) {
@@ -120,7 +121,7 @@ impl Lifecycle {
 
     /// Whether every new log of a directory is open or known to be unusable, and every deleted
     /// log's name is free.
-    pub fn is_settled(&self, dir: usize) -> bool {
+    pub fn is_settled(&self, dir: DirIndex) -> bool {
         self.closed[dir].is_settled()
     }
 
@@ -131,8 +132,10 @@ impl Lifecycle {
     fn host(
         &mut self,
         cx: &mut Context<'_>,
-        (dir, of): (usize, TopicPartition),
-        (log, report): (Log<LogMemory>, RecoveryReport),
+        dir: DirIndex,
+        of: TopicPartition,
+        log: Log<LogMemory>,
+        report: RecoveryReport,
         name: Arc<TopicName>,
         high_watermark: i64,
     ) -> Result<(), AppendError> {
@@ -171,7 +174,8 @@ impl Lifecycle {
     fn place_opened(
         &mut self,
         cx: &mut Context<'_>,
-        (dir, of): (usize, TopicPartition),
+        dir: DirIndex,
+        of: TopicPartition,
         hint: RecoveryHint,
         opened: Opened,
     ) {
@@ -184,7 +188,7 @@ impl Lifecycle {
             Ok((log, report)) => {
                 let partition = partition_dir(&name.name, of.index);
                 log_recovery(&partition, &report, self.outages.contains(of));
-                let hosted = self.host(cx, (dir, of), (log, report), name, hint.high_watermark);
+                let hosted = self.host(cx, dir, of, log, report, name, hint.high_watermark);
                 let Err(error) = hosted else { return };
                 self.outages.went_offline(cx, of, Cause::Io, &error);
                 Some(now_ms + REOPEN_AFTER_MS)
@@ -199,7 +203,7 @@ impl Lifecycle {
     }
 
     /// Gives the helper threads of a directory the next logs to open.
-    fn open_next(&mut self, cx: &mut Context<'_>, dir: usize) {
+    fn open_next(&mut self, cx: &mut Context<'_>, dir: DirIndex) {
         while let Some(of) = self.closed[dir].next_queued() {
             let closed = &mut self.closed[dir];
             let Some(name) = cx.world.topics.with_id(of.topic).map(|it| Arc::clone(&it.name))
@@ -250,7 +254,7 @@ impl Lifecycle {
     pub fn log_opened(
         &mut self,
         cx: &mut Context<'_>,
-        dir: usize,
+        dir: DirIndex,
         of: TopicPartition,
         opened: Opened,
     ) {
@@ -263,11 +267,11 @@ impl Lifecycle {
         if tiered::is_withheld(cx, of) {
             self.withhold(cx, dir, of, RecoveryHint { clean: false, ..hint })
         } else {
-            self.place_opened(cx, (dir, of), hint, opened)
+            self.place_opened(cx, dir, of, hint, opened)
         }
     }
 
-    fn end_attempt(&mut self, cx: &mut Context<'_>, dir: usize, of: TopicPartition) {
+    fn end_attempt(&mut self, cx: &mut Context<'_>, dir: DirIndex, of: TopicPartition) {
         if let Some(deleted) = self.closed[dir].end_attempt(of) {
             remove_dir(cx, dir, &deleted, of);
         }
@@ -275,7 +279,7 @@ impl Lifecycle {
     }
 
     /// After a commit, reports a failed log or removes a deleted one.
-    pub fn after_commit(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn after_commit(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let now_ms = cx.core.steady_ms();
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         if hosted.partition.log.ops_in_flight() == 0 && hosted.partition.log.is_failed() {
@@ -312,7 +316,7 @@ impl Lifecycle {
     }
 
     /// Takes a follower's log out of service to truncate it, and saves its lowered checkpoints.
-    fn truncate(&mut self, cx: &mut Context<'_>, slot: Key, truncation: Truncation) {
+    fn truncate(&mut self, cx: &mut Context<'_>, slot: LogKey, truncation: Truncation) {
         let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
         let offset = truncation.offset();
         let dir = hosted.dir;
@@ -336,15 +340,18 @@ impl Lifecycle {
             false => {}
         }
         self.closed[dir].truncate(of, log, truncation, &mut end);
-        cx.post(0, Message::RecoveryPoints(vec![(of, end)]));
-        cx.post(0, Message::SaveCheckpoints(dir, AfterCheckpoint::Truncation(dir, of)));
+        cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![(of, end)]));
+        cx.post(
+            ShardId::FIRST,
+            Message::SaveCheckpoints(dir, AfterCheckpoint::Truncation(dir, of)),
+        );
     }
 
     /// Continues a truncation or a move after the checkpoint write.
     pub fn checkpoints_saved(
         &mut self,
         cx: &mut Context<'_>,
-        dir: usize,
+        dir: DirIndex,
         of: TopicPartition,
         is_saved: bool,
     ) {
@@ -355,7 +362,7 @@ impl Lifecycle {
     /// Whether a failed log needs a new leader epoch before it reopens. With `durability=memory` it
     /// may have lost records that consumers saw, and new ones would reuse their offsets in that
     /// epoch. Only a single node has that durability, so its own controller is the active one.
-    fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: Key) -> bool {
+    fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: LogKey) -> bool {
         let Some(hosted) = cx.logs.get(slot) else { return false };
         let partition = &hosted.partition;
         let of = hosted.of;
@@ -392,7 +399,7 @@ impl Lifecycle {
                 && hosted.partition.may_reopen()
                 && !hosted.is_being_rescued
         };
-        let slots: Vec<Key> = cx.logs.keys().collect();
+        let slots: Vec<LogKey> = cx.logs.keys().collect();
         for slot in slots {
             let Some(hosted) = cx.logs.get_mut(slot).filter(|it| due(it)) else { continue };
             if !hosted.partition.log.needs_journal() {
@@ -406,14 +413,14 @@ impl Lifecycle {
                 cx.spawn(dir, Queue::Unordered, job);
             }
         }
-        for dir in 0..self.closed.len() {
+        for dir in DirIndex::all(self.closed.len()) {
             let exists = |of: TopicPartition| cx.world.topics.with_id(of.topic).is_some();
             self.closed[dir].retry(cx.core.steady_ms(), exists);
             self.open_next(cx, dir);
         }
     }
 
-    fn reopen(&mut self, cx: &mut Context<'_>, slot: Key) {
+    fn reopen(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         if cx.logs.get(slot).is_some_and(|it| !it.deleted)
             && !self.must_lead_again(cx, slot)
             && let Some(hosted) = take_out(cx, slot, ErrorCode::KafkaStorageError)
@@ -426,7 +433,7 @@ impl Lifecycle {
     pub fn rescued(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         flush: Option<Result<(), DiskError>>,
     ) {
         cx.logs.touch(slot);
@@ -456,7 +463,7 @@ impl Lifecycle {
             if !matches!(place, Place::OtherShard(_) | Place::NoReplica)
                 && let Some(dir) = self.give_up_home(cx, of)
             {
-                self.drop_log(cx, (dir, of), &topic.name, *place, code);
+                self.drop_log(cx, dir, of, &topic.name, *place, code);
             }
         }
     }
@@ -471,13 +478,13 @@ impl Lifecycle {
         };
         if let Some(dir) = self.give_up_home(cx, of) {
             self.closed[dir].forget_replica(of);
-            self.drop_log(cx, (dir, of), &topic, place, ErrorCode::NotLeaderOrFollower);
+            self.drop_log(cx, dir, of, &topic, place, ErrorCode::NotLeaderOrFollower);
         }
         cx.world.set_place(of, Place::NoReplica);
     }
 
     /// Forgets where a replica is that leaves this node, and returns its directory if it has one.
-    fn give_up_home(&mut self, cx: &mut Context<'_>, of: TopicPartition) -> Option<usize> {
+    fn give_up_home(&mut self, cx: &mut Context<'_>, of: TopicPartition) -> Option<DirIndex> {
         self.unplaced.remove(&of);
         self.moves.abandon(cx, of);
         cx.shared.dirs.homes().remove(of).map(|home| home.dir)
@@ -488,7 +495,8 @@ impl Lifecycle {
     fn drop_log(
         &mut self,
         cx: &mut Context<'_>,
-        (dir, of): (usize, TopicPartition),
+        dir: DirIndex,
+        of: TopicPartition,
         topic: &Arc<TopicName>,
         place: Place,
         code: ErrorCode,
@@ -514,7 +522,7 @@ impl Lifecycle {
     }
 
     /// Removes a deleted log with nothing in flight.
-    fn remove_log(&mut self, cx: &mut Context<'_>, slot: Key) {
+    fn remove_log(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let Some(hosted) = cx.logs.remove(slot) else { return };
 
         cx.disk.handles.close_readers(slot);
@@ -527,7 +535,7 @@ impl Lifecycle {
     }
 
     /// The name of a deleted partition in `dir` may be used again.
-    pub fn log_removed(&mut self, dir: usize) {
+    pub fn log_removed(&mut self, dir: DirIndex) {
         self.closed[dir].end_removal();
     }
 
@@ -563,7 +571,7 @@ impl Lifecycle {
     }
 }
 
-fn remove_dir(cx: &mut Context<'_>, dir: usize, topic: &TopicName, of: TopicPartition) {
+fn remove_dir(cx: &mut Context<'_>, dir: DirIndex, topic: &TopicName, of: TopicPartition) {
     let name = partition_dir(&topic.name, of.index);
     let marked = datadir::delete_dir(&topic.name, of.index, random_uuid());
     let log_dir = &cx.shared.dirs.open[dir];
@@ -612,7 +620,7 @@ fn opening(
 /// stranded log first gets its records, in its directory `name`.
 fn fence(
     cx: &mut Context<'_>,
-    dir: usize,
+    dir: DirIndex,
     of: TopicPartition,
     name: String,
     recovery_point: i64,
@@ -634,7 +642,7 @@ fn fence(
 
 /// Removes a log from the table until it is reopened. Requests that wait for the log fail with
 /// `code`.
-fn take_out(cx: &mut Context<'_>, slot: Key, code: ErrorCode) -> Option<Hosted> {
+fn take_out(cx: &mut Context<'_>, slot: LogKey, code: ErrorCode) -> Option<Hosted> {
     let mut hosted = cx.logs.remove(slot)?;
     let mut advanced = Advanced::default();
     hosted.partition.fail(code, &mut advanced);
@@ -648,7 +656,7 @@ fn take_out(cx: &mut Context<'_>, slot: Key, code: ErrorCode) -> Option<Hosted> 
 
 /// Gives an open partition its role, leader epoch and replicas from the image. A coordinator lasts
 /// for one leader epoch: another leader may have written to its log between two of them.
-fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
+fn lead_or_follow(cx: &mut Context<'_>, slot: LogKey) {
     let Some(hosted) = cx.logs.get_mut(slot) else { return };
     let of = hosted.of;
     let partition = &mut hosted.partition;

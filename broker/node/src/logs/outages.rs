@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use ringlog_dirs::blocking::partition_dir;
+use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::offline::Cause;
 use ringlog_partition::topics::Place;
@@ -42,7 +43,7 @@ impl Outages {
 
     /// Whether a partition's volume has room for more than a few writes.
     pub fn has_space(&self, cx: &Context<'_>, of: TopicPartition) -> bool {
-        let free_bytes = |dir: usize| cx.shared.dirs.open[dir].space.figures().free_bytes;
+        let free_bytes = |dir: DirIndex| cx.shared.dirs.open[dir].space.figures().free_bytes;
         cx.shared.dirs.dir_of(of).is_some_and(|dir| free_bytes(dir) >= SPACE_BYTES_MIN)
     }
 
@@ -112,7 +113,7 @@ impl Outages {
             }
         }
         if self.partitions.is_empty() {
-            tracing::info!(shard = cx.world.shard, "writing has resumed");
+            tracing::info!(shard = cx.world.shard.0, "writing has resumed");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use ringlog_metrics::refusals::{Fault, Lack};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
 use crate::context::{Context, TICK};
@@ -29,18 +29,18 @@ pub struct ProducerUpkeep {
     /// When the last round of checkpoints began, on the steady clock, milliseconds.
     pub round_ms: i64,
     /// The logs that evict producers next, in rotation.
-    to_evict: VecDeque<Key>,
+    to_evict: VecDeque<LogKey>,
     /// The logs that this round has not reached yet.
-    due: VecDeque<Key>,
+    due: VecDeque<LogKey>,
     /// Those whose recovery points move in this round.
-    chosen: BTreeSet<Key>,
+    chosen: BTreeSet<LogKey>,
     choice: CheckpointChoice,
     /// When the next log's checkpoint begins, and the time between two checkpoints. Each checkpoint
     /// takes several flushes, and writes would queue behind a burst of them.
     next_at: Option<Instant>,
     spacing: Duration,
     /// Logs that are taking a snapshot of many producers.
-    encoding: Vec<Key>,
+    encoding: Vec<LogKey>,
 }
 
 impl ProducerUpkeep {
@@ -54,7 +54,7 @@ impl ProducerUpkeep {
     }
 
     /// Counts a log's producers after something was done with it.
-    pub fn count_producers(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn count_producers(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &mut hosted.partition.log;
         let evicted = log.take_evicted_producers();
@@ -71,7 +71,7 @@ impl ProducerUpkeep {
 
     /// Remembers a log that is taking a producer snapshot, so that the snapshot continues in the
     /// next turn.
-    pub fn note_encoding(&mut self, cx: &Context<'_>, slot: Key) {
+    pub fn note_encoding(&mut self, cx: &Context<'_>, slot: LogKey) {
         let is_encoding =
             cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot());
         if is_encoding && !self.encoding.contains(&slot) {
@@ -134,7 +134,7 @@ impl ProducerUpkeep {
     /// turns.
     pub fn step(&mut self, cx: &mut Context<'_>) {
         let logs = &cx.logs;
-        let is_encoding = |slot: &Key| {
+        let is_encoding = |slot: &LogKey| {
             logs.get(*slot).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot())
         };
         self.encoding.retain(is_encoding);

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_cluster::membership::handle::MembershipMessage;
+use ringlog_ids::DirIndex;
 use ringlog_partition::replica::Advanced;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_wire::ErrorCode;
 
@@ -16,7 +17,7 @@ use crate::message::event::Event;
 #[derive(Default)]
 pub struct Pulse {
     /// The durable offsets of the logs that had further records at the last tick.
-    waiting: BTreeMap<Key, i64>,
+    waiting: BTreeMap<LogKey, i64>,
 }
 
 impl Pulse {
@@ -33,8 +34,10 @@ impl Pulse {
         let before = std::mem::replace(&mut self.waiting, waiting.collect());
         let stuck = self.waiting.iter().filter(|(slot, durable)| before.get(slot) == Some(durable));
         let stuck: BTreeSet<_> = stuck.map(|(slot, _)| cx.logs.dir_of(*slot)).collect();
-        for dir in (0..cx.disk.dirs.len()).filter(|dir| !stuck.contains(dir)) {
-            cx.shared.cluster.post(MembershipMessage::Pulse { source: cx.world.shard, dir });
+        for dir in DirIndex::all(cx.disk.dirs.len()).filter(|dir| !stuck.contains(dir)) {
+            cx.shared
+                .cluster
+                .post(MembershipMessage::Pulse { source: cx.world.shard.index(), dir });
         }
         resign_where_replaced(cx);
     }

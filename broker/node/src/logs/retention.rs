@@ -7,8 +7,9 @@
 use std::io;
 use std::path::PathBuf;
 
+use ringlog_ids::DirIndex;
 use ringlog_partition::replica::Advanced;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::Queue;
 use ringlog_storage::Expired;
 
@@ -39,7 +40,7 @@ const OVERDUE_MS_MIN: i64 = 10_000;
 pub struct RetentionChecks {
     next_check_ms: i64,
     /// The logs that the current check has not reached yet.
-    unchecked: Vec<Key>,
+    unchecked: Vec<LogKey>,
     paused_until_ms: i64,
 }
 
@@ -77,7 +78,7 @@ impl RetentionChecks {
             let pause_ms = (check_log(cx, slot) * PAUSE_MS).min(PAUSE_MS_MAX);
             self.paused_until_ms = now_ms + pause_ms as i64;
         }
-        for dir in 0..cx.disk.dirs.len() {
+        for dir in DirIndex::all(cx.disk.dirs.len()) {
             let files = &mut cx.disk.dirs[dir].deleted_files;
             if !files.is_removing
                 && let Some(paths) = files.take_due(now_ms)
@@ -89,7 +90,7 @@ impl RetentionChecks {
 
     /// Takes the next step in removing `paths`. If removals are overdue or producers wait for
     /// space, whole files are removed at normal priority.
-    fn remove(&mut self, cx: &mut Context<'_>, dir: usize, mut paths: Vec<PathBuf>) {
+    fn remove(&mut self, cx: &mut Context<'_>, dir: DirIndex, mut paths: Vec<PathBuf>) {
         let interval_ms = cx.shared.config.defaults.number("log.retention.check.interval.ms");
         let late_ms = cx.disk.dirs[dir]
             .deleted_files
@@ -124,7 +125,7 @@ impl RetentionChecks {
     }
 
     /// Queues the files that the log in `slot` has renamed to `.deleted`.
-    pub fn after_commit(cx: &mut Context<'_>, slot: Key) {
+    pub fn after_commit(cx: &mut Context<'_>, slot: LogKey) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &mut hosted.partition.log;
         let due_ms =
@@ -137,7 +138,7 @@ impl RetentionChecks {
     pub fn removed(
         &mut self,
         cx: &mut Context<'_>,
-        dir: usize,
+        dir: DirIndex,
         paths: Vec<PathBuf>,
         result: io::Result<()>,
     ) {
@@ -155,7 +156,7 @@ impl RetentionChecks {
 }
 
 /// Applies retention to one log, and returns how many segments have expired.
-fn check_log(cx: &mut Context<'_>, slot: Key) -> u64 {
+fn check_log(cx: &mut Context<'_>, slot: LogKey) -> u64 {
     let Some(hosted) = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted) else { return 0 };
     let mut advanced = Advanced::default();
     let expired = hosted.partition.apply_retention(cx.core.wall_ms(), &mut advanced);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_metadata::cluster::balance;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_wire::api::broker_heartbeat::PartitionUsage;
 
@@ -20,7 +20,7 @@ pub struct UsageMeter {
     /// When it began, in steady-clock milliseconds.
     began_ms: Option<i64>,
     /// What producers had written to each log by then.
-    bytes_in: BTreeMap<Key, u64>,
+    bytes_in: BTreeMap<LogKey, u64>,
 }
 
 impl UsageMeter {
@@ -42,7 +42,7 @@ impl UsageMeter {
     }
 
     fn report(&self, cx: &Context<'_>, span_ms: u64) {
-        let usage = |slot: Key| {
+        let usage = |slot: LogKey| {
             let hosted = cx.logs.get(slot)?;
             let before = self.bytes_in.get(&slot).copied().unwrap_or(0);
             let written = hosted.counts.bytes_in.saturating_sub(before);

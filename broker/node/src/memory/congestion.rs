@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ringlog_ids::ShardId;
 use ringlog_wire::Uuid;
 
 /// The most bytes that wait for one topic before it is congested. Even the slowest codec checks
@@ -62,7 +63,7 @@ impl Backlog {
 #[derive(Debug, Default)]
 pub struct Congestion {
     exists: AtomicBool,
-    by_shard: Mutex<BTreeMap<usize, BTreeSet<Uuid>>>,
+    by_shard: Mutex<BTreeMap<ShardId, BTreeSet<Uuid>>>,
 }
 
 impl Congestion {
@@ -78,14 +79,14 @@ impl Congestion {
     }
 
     /// Replaces the topics that are congested on `shard`.
-    pub fn set(&self, shard: usize, topics: BTreeSet<Uuid>) {
+    pub fn set(&self, shard: ShardId, topics: BTreeSet<Uuid>) {
         let mut by_shard = self.lock();
         by_shard.insert(shard, topics);
         by_shard.retain(|_, topics| !topics.is_empty());
         self.exists.store(!by_shard.is_empty(), Relaxed);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, BTreeSet<Uuid>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ShardId, BTreeSet<Uuid>>> {
         self.by_shard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -127,11 +128,11 @@ mod tests {
     #[test]
     fn a_topic_is_congested_until_every_shard_has_released_it() {
         let congestion = Congestion::default();
-        congestion.set(0, [LARGE].into());
-        congestion.set(1, [LARGE].into());
-        congestion.set(0, [].into());
+        congestion.set(ShardId(0), [LARGE].into());
+        congestion.set(ShardId(1), [LARGE].into());
+        congestion.set(ShardId(0), [].into());
         assert_eq!(congestion.first_of([SMALL, LARGE]), Some(LARGE));
-        congestion.set(1, [].into());
+        congestion.set(ShardId(1), [].into());
         assert!(!congestion.exists());
     }
 }

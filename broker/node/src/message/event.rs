@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::Reply;
 use ringlog_api::fetch::Fetched;
+use ringlog_api::outcome::Wrapped;
 use ringlog_api::partitions::{Found, OffsetFound};
 use ringlog_coordinators::Markers;
 use ringlog_coordinators::group::share::PartitionId;
@@ -13,14 +14,17 @@ use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::{ShareKey, StateRequest, StateResult};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::Advanced;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{
+    GroupCallKey, LogKey, OffsetLookupKey, PartitionCallKey, ProgressCallKey, ShareOffsetsKey,
+    SharePartitionKey, StateCallKey,
+};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::api::list_transactions::{Question, TransactionState};
 
-use crate::files::read::{ColdRead, ReadFor};
+use crate::files::read::{ColdRead, Incarnation, ReadFor};
 use crate::message::CoordinatorCaller;
 
 /// A leader's request to a transaction coordinator to confirm that these partitions belong to the
@@ -39,7 +43,7 @@ pub struct Verification {
 /// A transaction's markers for the partitions that one other broker leads.
 pub struct RemoteMarker {
     /// The key of the pending request that gets a result for each partition.
-    pub call_key: Key,
+    pub call_key: PartitionCallKey,
     pub markers: Markers,
 }
 
@@ -62,19 +66,19 @@ pub struct ListedInquiry {
 #[derive(Clone, Copy, Debug)]
 pub enum StateCaller {
     /// The share partition with this key.
-    Partition(Key),
+    Partition(SharePartitionKey),
     /// The question of the metrics that has this key.
-    Metrics(Key),
+    Metrics(ProgressCallKey),
     /// The call of a share group with this key, for one of its partitions.
-    Group(Key, PartitionId),
+    Group(GroupCallKey, PartitionId),
     /// A DescribeShareGroupOffsets request, with the positions of a group and of its partition.
-    Offsets(Key, usize, usize),
+    Offsets(ShareOffsetsKey, usize, usize),
 }
 
 /// Asks the leader of some partitions for their high watermarks.
 pub struct EndLookup {
     /// The key of the DescribeShareGroupOffsets request that gets the answer.
-    pub call: Key,
+    pub call: ShareOffsetsKey,
     /// The partitions with the names of their topics, sorted by topic.
     pub partitions: Vec<(Arc<str>, TopicPartition)>,
 }
@@ -82,7 +86,7 @@ pub struct EndLookup {
 /// A request to a share coordinator that runs on another broker.
 pub struct RemoteStateCall {
     /// The key of the call that gets the answer.
-    pub call: Key,
+    pub call: StateCallKey,
     pub key: ShareKey,
     pub request: StateRequest,
     /// When the request fails if it has not been sent.
@@ -95,7 +99,7 @@ pub const DEAD_LETTERS_TIMEOUT: Duration = Duration::from_secs(8);
 /// A batch of dead letters on its way to their topic (KIP-1191).
 pub struct DeadLetters {
     /// The key of the share partition that gets [`ShareEvent::DeadLettersWritten`].
-    pub sender: Key,
+    pub sender: SharePartitionKey,
     /// The name of the dead-letter topic.
     pub topic: String,
     pub to: TopicPartition,
@@ -105,18 +109,18 @@ pub struct DeadLetters {
 /// Something that another part of the same shard has to act on.
 pub enum Event {
     /// A partition has waiters or watchers to notify, outside of a commit.
-    Advanced(Key, Advanced),
+    Advanced(LogKey, Advanced),
     /// The reply to a piece of this connection's long request.
     PieceAnswered(ConnId, Box<Reply<Slice>>),
     /// This node leads the partition in this slot, in a new epoch or with a newly opened log.
-    Elected(Key),
+    Elected(LogKey),
     /// A leadership has ended: its epoch is over, or the log has failed or is being deleted.
-    Resigned(Key),
+    Resigned(LogKey),
     /// This node follows the partition from the given leader, in a new epoch or with a newly opened
     /// log.
     Follow(TopicPartition, i32),
     /// The tiered replica in this slot has been given its role.
-    TierRole(Key),
+    TierRole(LogKey),
     /// The leader of a tiered partition has compared its log with the bucket, and may serve now.
     Reconciled(TopicPartition),
     /// A follower cannot append its leader's records, because the disk is nearly full.
@@ -130,18 +134,20 @@ pub enum Event {
     /// The broker of an inquiry must describe the ids that it has listed.
     DescribeListed(ListedInquiry),
     /// A coordinator has confirmed this epoch, but the log has an earlier transaction open.
-    Superseded { slot: Key, producer_id: i64, epoch: i16 },
+    Superseded { slot: LogKey, producer_id: i64, epoch: i16 },
     /// Asks the share coordinator of a share partition, wherever it runs. Retriable errors are
     /// retried for about 10 seconds.
     AskShareState(StateCaller, ShareKey, StateRequest),
     /// The one answer to [`Event::AskShareState`].
     ShareStateAnswered(StateCaller, StateResult),
+    /// The controller must get this request, which creates `__share_group_state`.
+    CreateShareStateTopic(Box<Wrapped>),
     /// A request to a share coordinator must be sent to the broker with this id.
     SendShareState(i32, RemoteStateCall),
     /// The broker with this id, which may be this one, must be asked for the ends of its logs.
     FindEnds(i32, EndLookup),
     /// An operation of the log in this slot has failed.
-    LogFailed(Key),
+    LogFailed(LogKey),
     /// Asks the disk reader to read batches.
     Read(ColdRead),
     /// A read from the disk has ended. No slices mean that there was no memory for them.
@@ -149,35 +155,35 @@ pub enum Event {
     /// Something concerns the share partitions.
     Share(ShareEvent),
     /// A read of the log in this slot has found a damaged batch at this offset. The read has ended.
-    Damaged(Key, i64, ReadFor),
+    Damaged(LogKey, i64, ReadFor),
     /// A read has found no records before the next segment, which begins at this offset.
     Gap(ColdRead, i64),
     /// The log in this slot may be damaged, and should be checked.
-    Verify(Key),
+    Verify(LogKey),
     /// A damaged segment of the log in this slot was repaired.
-    Repaired(Key),
+    Repaired(LogKey),
     /// Asks for the next step of a timestamp search, if its client is still connected.
     Search(ColdRead),
     /// A search by time has ended, for entry `at` of that lookup.
-    SearchDone { request: Key, at: usize, found: Found },
-    /// The coordinator of (slot, incarnation) has decided a transaction.
-    WriteMarkers((Key, u64), Markers),
+    SearchDone { request: OffsetLookupKey, at: usize, found: Found },
+    /// This coordinator has decided a transaction.
+    WriteMarkers(Incarnation, Markers),
     /// The coordinator in this slot needs the internal topics of a streams group.
-    CreateTopics(Key, Box<TopicCreation>),
+    CreateTopics(LogKey, Box<TopicCreation>),
 }
 
 /// An event of the share partitions.
 pub enum ShareEvent {
     /// The share partition with this key gets what its read from this offset has found on the disk.
-    Read(Key, i64, Box<Fetched>),
+    Read(SharePartitionKey, i64, Box<Fetched>),
     /// The share partition with this key gets the result of its search for a start offset.
-    StartFound(Key, OffsetFound),
+    StartFound(SharePartitionKey, OffsetFound),
     /// Some share partition may be able to write dead letters now.
     DeadLettersDue,
     /// Dead letters must be written, on this broker or on another one.
     WriteDeadLetters(DeadLetters),
     /// The write of this share partition's dead letters has ended, with `acks=all`.
-    DeadLettersWritten(Key, ErrorCode),
+    DeadLettersWritten(SharePartitionKey, ErrorCode),
     /// The controller must create a dead-letter topic.
     CreateDeadLetterTopic(CreatableTopic),
 }

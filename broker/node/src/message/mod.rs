@@ -20,6 +20,7 @@ use ringlog_cluster::membership::handle::Notice;
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_coordinators::txn;
 use ringlog_dirs::scheduler::Ticket;
+use ringlog_ids::DirIndex;
 use ringlog_metadata::access::Subject;
 use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_metrics::Query;
@@ -28,7 +29,11 @@ use ringlog_partition::datadir::several::MoveNames;
 use ringlog_partition::fetch_session::FetchSession;
 use ringlog_partition::replica::Acks;
 use ringlog_partition::replica::pusher::LinkId;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{
+    CoordinatorCallKey, FetchKey, ForwardKey, HandoverKey, LogKey, OffsetCommitKey,
+    OffsetLookupKey, PartitionCallKey, ProduceKey, SessionKey, ShareOffsetsKey, SharePartitionKey,
+    StateCallKey, VerificationKey,
+};
 use ringlog_partition::tier::backup::{Draft, Sealed};
 use ringlog_partition::tier::read_cache::{Content, Download, Fault};
 use ringlog_partition::tier::{bucket, replica};
@@ -44,7 +49,7 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::link::{Push, Report};
 
 use crate::files::handles::FileJob;
-use crate::files::read::{BlockingRead, ColdRead};
+use crate::files::read::{BlockingRead, ColdRead, FetchEntry};
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
 use crate::message::share::ShareMessage;
@@ -68,7 +73,7 @@ pub enum ShardMessage {
 #[derive(Clone, Copy, Debug)]
 pub enum ProduceFor {
     /// The request under this key, with acks = 1 or all.
-    Request(Key, Acks),
+    Request(ProduceKey, Acks),
     /// The request has acks = 0, so no response is sent. This connection is closed if any part is
     /// refused (rule 11 of `wire/PROTOCOL.md`).
     Nobody(ConnId),
@@ -132,7 +137,7 @@ impl Produced {
 #[derive(Debug)]
 pub struct FetchPart {
     /// The fetch's key on the shard that received it.
-    pub request: Key,
+    pub request: FetchKey,
     /// The fetch's current pass over its partitions. Results of an earlier pass are ignored.
     pub pass: u32,
     /// When the shard must answer, even if some of its disk reads have not ended.
@@ -146,7 +151,7 @@ pub struct FetchPart {
     /// The fetch session, if any. With a session, each partition that changes is reported once, by
     /// its position in the session. Without a session, the fetch is woken once when there is more
     /// data.
-    pub session: Option<Key>,
+    pub session: Option<SessionKey>,
     /// The partitions to read.
     pub fetches: Vec<PartitionFetch>,
 }
@@ -156,9 +161,9 @@ pub struct FetchPart {
 pub enum Handover {
     /// Asks for the session `id`, if `subject` may use it. Without a `request`, the client has
     /// closed the session, and there is no answer.
-    Ask { request: Option<Key>, id: i32, subject: Option<Subject> },
+    Ask { request: Option<HandoverKey>, id: i32, subject: Option<Subject> },
     /// The answer, with the session if the shard had it.
-    Answer { request: Key, session: Option<Box<FetchSession>> },
+    Answer { request: HandoverKey, session: Option<Box<FetchSession>> },
 }
 
 /// A request to one partition.
@@ -185,30 +190,30 @@ pub struct Answered {
 #[derive(Debug)]
 pub enum AfterCheckpoint {
     /// The given entries of a DeleteRecords request.
-    Deletions { request: Key, entries: Vec<u32> },
+    Deletions { request: PartitionCallKey, entries: Vec<u32> },
     /// The truncation of a follower's log in this directory.
-    Truncation(usize, TopicPartition),
+    Truncation(DirIndex, TopicPartition),
     /// The last step of the move of the log that had this slot.
-    Move(Key),
+    Move(LogKey),
     /// The followers in these slots, which then report these log start offsets to their leaders.
-    LogStarts(Vec<(Key, i64)>),
+    LogStarts(Vec<(LogKey, i64)>),
 }
 
 /// The component of the requesting shard that gets a coordinator's response.
 #[derive(Clone, Copy, Debug)]
 pub enum CoordinatorCaller {
     /// A client's request, and the position of the entry within that request.
-    Client(Key, usize),
+    Client(CoordinatorCallKey, usize),
     /// Records that wait for their transaction to be verified.
-    Produce(Key),
+    Produce(VerificationKey),
     /// Offsets that wait for their transaction to be verified.
-    OffsetCommit(Key),
+    OffsetCommit(OffsetCommitKey),
     /// The round of questions about open transactions that has this number.
     Inquiry(u64),
     /// A call of this node to a share coordinator.
-    ShareState(Key),
+    ShareState(StateCallKey),
     /// A DescribeShareGroupOffsets request, and the position of the group within that request.
-    ShareOffsets(Key, usize),
+    ShareOffsets(ShareOffsetsKey, usize),
 }
 
 impl Message {
@@ -246,16 +251,16 @@ pub enum Message {
     /// A part of a produce request with acks = 0 of this connection was refused.
     UnackedFailed { conn: ConnId, error: ErrorCode },
     /// All answers to [`Message::Produce`] of one turn, each with the key of its request.
-    Produced(Vec<(Key, Produced)>),
+    Produced(Vec<(ProduceKey, Produced)>),
     /// Asks the owner to read partitions. The owner answers with [`Message::Fetched`], and later
     /// sends [`Message::Wake`] or [`Message::Moved`] once when a partition has more data.
     Fetch(FetchPart),
     /// The answer to [`Message::Fetch`].
-    Fetched { request: Key, pass: u32, results: Vec<Fetched> },
+    Fetched { request: FetchKey, pass: u32, results: Vec<Fetched> },
     /// A partition that this fetch waits for has more data.
-    Wake { request: Key },
+    Wake { request: FetchKey },
     /// The partitions that have changed in one turn, each as a fetch session and a position in it.
-    Moved(Vec<(Key, u32)>),
+    Moved(Vec<(SessionKey, u32)>),
     /// A fetch session moves between shards.
     Handover(Box<Handover>),
     /// Something that concerns a share partition.
@@ -263,15 +268,15 @@ pub enum Message {
     /// Something that concerns a peer link.
     Link(LinkId, LinkMessage),
     /// Asks the owner to look up offsets. The lookup is abandoned once `wanted` has no holder.
-    Offsets { request: Key, lookups: Vec<OffsetLookup>, wanted: Weak<()> },
+    Offsets { request: OffsetLookupKey, lookups: Vec<OffsetLookup>, wanted: Weak<()> },
     /// The answer to [`Message::Offsets`].
-    OffsetsFound { request: Key, results: Vec<OffsetFound> },
+    OffsetsFound { request: OffsetLookupKey, results: Vec<OffsetFound> },
     /// The one answer to `Event::FindEnds`. A shard sends it only to itself.
-    EndsFound { request: Key, ends: Ends },
+    EndsFound { request: ShareOffsetsKey, ends: Ends },
     /// Requests to partitions that the receiving shard owns.
-    Subrequests { request: Key, entries: Vec<RequestEntry> },
+    Subrequests { request: PartitionCallKey, entries: Vec<RequestEntry> },
     /// The answers to [`Message::Subrequests`], in any order.
-    Answers { request: Key, answers: Vec<Answered> },
+    Answers { request: PartitionCallKey, answers: Vec<Answered> },
     /// A request to the coordinator of partition `of`, which answers with [`Message::Coordinated`].
     Coordinate {
         caller: CoordinatorCaller,
@@ -287,13 +292,13 @@ pub enum Message {
     RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
     /// Asks for the reported offsets to be written to the checkpoint files of a log directory, and
     /// for an answer after the write.
-    SaveCheckpoints(usize, AfterCheckpoint),
+    SaveCheckpoints(DirIndex, AfterCheckpoint),
     /// The answer to an [`AfterCheckpoint::Truncation`], with whether the files were written.
-    CheckpointsSaved(usize, TopicPartition, bool),
+    CheckpointsSaved(DirIndex, TopicPartition, bool),
     /// The same for an [`AfterCheckpoint::Move`].
-    MovePrepared(Key, bool),
+    MovePrepared(LogKey, bool),
     /// The checkpoint files have the offsets of an [`AfterCheckpoint::LogStarts`].
-    LogStartsSaved(Vec<(Key, i64)>),
+    LogStartsSaved(Vec<(LogKey, i64)>),
 }
 
 impl From<ShareMessage> for Message {
@@ -311,30 +316,35 @@ pub struct CheckedBatch {
     pub inflated: u64,
 }
 
-/// The result of a job on a helper thread. A leading `usize` is a log directory.
+/// The result of a job on a helper thread.
 pub enum Completion {
     /// The allocator has returned its free pages to the system.
     HeapTrimmed,
     /// A file operation of a log has ended. If it created a segment, the result is the open file.
-    LogOp { dir: usize, token: u64, job: FileJob, result: Result<Option<SegmentFile>, DiskError> },
+    LogOp {
+        dir: DirIndex,
+        token: u64,
+        job: FileJob,
+        result: Result<Option<SegmentFile>, DiskError>,
+    },
     /// The result of [`ringlog_storage::Rescue::run`] for the log in this slot.
-    Rescued(Key, Result<Result<(), DiskError>, DiskError>),
+    Rescued(LogKey, Result<Result<(), DiskError>, DiskError>),
     /// A background job that has moved about `bytes`.
     Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
     /// The check of the request under this key has ended, and it may be forwarded if that passed.
-    Checked(Key, Wrapped, Result<(), String>),
+    Checked(ForwardKey, Wrapped, Result<(), String>),
     /// A produced batch has been checked.
     BatchChecked(CheckedBatch),
     /// The batch of dead letters for a share partition, with the offsets of their records.
-    DeadLetters(Key, Vec<u8>, Vec<i64>),
+    DeadLetters(SharePartitionKey, Vec<u8>, Vec<i64>),
     /// A step of a read from the disk.
     Read(ColdRead, BlockingRead),
-    /// An index of aborted transactions was read for the log in `slot`. `entry_ref` is (fetch,
-    /// pass, entry).
+    /// An index of aborted transactions was read for the log in `slot`.
     AbortedIndex {
-        entry_ref: (Key, u32, usize),
-        slot: Key,
-        step: (AbortedSearch, AbortedPlan),
+        entry_ref: FetchEntry,
+        slot: LogKey,
+        search: AbortedSearch,
+        plan: AbortedPlan,
         bytes: io::Result<Vec<u8>>,
     },
     /// A job of a backup of the metadata or of committed offsets.
@@ -346,32 +356,32 @@ pub enum Completion {
     /// A job of a repair, with the check as the job has left it.
     Repair(SegmentCheck, RepairJob),
     /// A job of the tiered replica in this slot.
-    Tier(Key, TierJob),
+    Tier(LogKey, TierJob),
     /// The bucket's answer to a download, or `None` if it has no such object.
     Download(Box<Download>, Option<Downloaded>),
     /// An attempt to open a partition's log.
-    LogOpened(usize, TopicPartition, Box<Opened>),
+    LogOpened(DirIndex, TopicPartition, Box<Opened>),
     /// A step in removing the files of deleted segments has ended. The paths are the files that
     /// remain.
-    FilesRemoved(usize, Vec<PathBuf>, io::Result<()>),
+    FilesRemoved(DirIndex, Vec<PathBuf>, io::Result<()>),
     /// A deleted partition's directory was handed over for removal.
-    LogRemoved(usize),
+    LogRemoved(DirIndex),
     /// A job of a move between two log directories.
     Move(Box<MoveJob>),
     /// An attempt to close the log of a replica that has become tiered.
-    LogClosed(usize, TopicPartition, Result<(), DiskError>),
+    LogClosed(DirIndex, TopicPartition, Result<(), DiskError>),
     /// The free space has been measured.
-    SpaceMeasured(usize),
+    SpaceMeasured(DirIndex),
     /// An attempt to write the checkpoint files.
-    CheckpointsWritten(usize, io::Result<()>),
+    CheckpointsWritten(DirIndex, io::Result<()>),
 }
 
 /// The two directories of a log's move, and the names that it uses there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
     pub of: TopicPartition,
-    pub source: usize,
-    pub target: usize,
+    pub source: DirIndex,
+    pub target: DirIndex,
     pub names: MoveNames,
 }
 

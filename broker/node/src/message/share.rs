@@ -10,7 +10,7 @@ use ringlog_api::share_fetch::FetchBudget;
 use ringlog_coordinators::share::partition::{Acknowledgement, Acquired, Refusal};
 use ringlog_coordinators::share::session::Session;
 use ringlog_metadata::TopicPartition;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{SharePartitionKey, ShareRequestKey};
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 
@@ -20,7 +20,7 @@ pub enum Change {
     /// Its session has added the partition.
     Join,
     /// It acknowledges records. The owner answers with [`ShareMessage::Acknowledged`].
-    Acknowledge { request: Key, entry: u32, acknowledgements: Vec<Acknowledgement> },
+    Acknowledge { request: ShareRequestKey, entry: u32, acknowledgements: Vec<Acknowledgement> },
     /// Its session has ended.
     Release,
 }
@@ -41,7 +41,7 @@ pub struct Portion {
     /// The offsets in them that the member has acquired.
     pub acquired: Vec<Acquired>,
     /// The share partition's key on the owner, if the fetch now waits in its queue.
-    pub queue: Option<Key>,
+    pub queue: Option<SharePartitionKey>,
     /// Whether the fetch waits there only for records that the log may have already.
     pub awaits_backlog: bool,
 }
@@ -49,7 +49,7 @@ pub struct Portion {
 /// A fetch's attempt to acquire records on one shard.
 #[derive(Debug)]
 pub struct Visit {
-    pub request: Key,
+    pub request: ShareRequestKey,
     pub session: Arc<Session>,
     pub budget: FetchBudget,
     pub portions: Vec<Portion>,
@@ -61,13 +61,13 @@ pub enum ShareMessage {
     /// For the owner: what a member does to these partitions.
     Changes(Arc<Session>, Vec<(TopicPartition, Change)>),
     /// The acknowledgements are stored, or have failed.
-    Acknowledged { request: Key, entry: u32, refusal: Option<Refusal> },
+    Acknowledged { request: ShareRequestKey, entry: u32, refusal: Option<Refusal> },
     /// For the owner, which answers with [`ShareMessage::Visited`].
     Visit(Visit),
     /// The visit with its results.
     Visited(Visit),
     /// It is this fetch's turn. It must answer with a visit, or leave the queue.
-    Wake { request: Key, entry: u32 },
+    Wake { request: ShareRequestKey, entry: u32 },
     /// For the owner: the fetch leaves these queues.
-    Leave { request: Key, queues: Vec<Key> },
+    Leave { request: ShareRequestKey, queues: Vec<SharePartitionKey> },
 }

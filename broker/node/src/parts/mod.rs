@@ -18,11 +18,12 @@ use ringlog_cluster::membership::handle::{Forward, MembershipMessage};
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::StateResult;
 use ringlog_dirs::scheduler::Class;
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::Delta;
 use ringlog_metrics::offline::Cause;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::replica::{Advanced, WaitsFor};
-use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::slab::{DiskWorkKey, ForwardKey, LogKey, Slab};
 use ringlog_shard::Queue;
 use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_wire::ErrorCode;
@@ -30,15 +31,15 @@ use ringlog_wire::api::envelope::EnvelopeRequest;
 
 use crate::context::Context;
 use crate::context::disk::{DiskWork, Queued};
+use crate::context::outbox::Responder;
 use crate::coordinators::Coordinators;
 use crate::coordinators::calls::CoordinatorCalls;
 use crate::coordinators::creations::AskedTopics;
-use crate::coordinators::share_calls::CREATION;
 use crate::disk::journal::Journals;
 use crate::disk::reader::DiskReader;
 use crate::disk::space_monitor::SpaceMonitor;
 use crate::disk::writer::{DiskWriter, note_end};
-use crate::files::read::{ColdRead, ReadFor};
+use crate::files::read::{ColdRead, FetchEntry, ReadFor};
 use crate::logs::checkpoints::Checkpoints;
 use crate::logs::cleaner::LogCleaner;
 use crate::logs::flushes::FlushTimers;
@@ -77,7 +78,7 @@ pub struct DiskParts {
 impl DiskParts {
     /// The components for this many log directories.
     pub fn new(dirs: usize) -> DiskParts {
-        let spaces = (0..dirs).map(SpaceMonitor::new).collect();
+        let spaces = DirIndex::all(dirs).map(SpaceMonitor::new).collect();
         DiskParts { journals: Journals::new(dirs), spaces, ..DiskParts::default() }
     }
 }
@@ -90,6 +91,8 @@ pub enum Forwarder {
     Group(AskedTopics),
     /// The share partitions that need the dead-letter topic with this name.
     DeadLetters(String),
+    /// The calls to share coordinators, which need `__share_group_state`.
+    ShareState,
 }
 
 /// All components of a shard except its client connections.
@@ -104,7 +107,7 @@ pub struct Parts {
     pub coordinator_calls: CoordinatorCalls,
     pub long_requests: LongRequests,
     /// The requests that wait for the controller.
-    pub forwarded: Slab<Forwarder>,
+    pub forwarded: Slab<ForwardKey, Forwarder>,
     pub publisher: Publisher,
     pub peers: Peers,
     pub replication: Replication,
@@ -196,9 +199,9 @@ impl Parts {
                     })),
                 }
             }
-            Outcome::Diagnose(respond) => cx.outbox.undiagnosed.push((to, respond)),
+            Outcome::Diagnose(respond) => cx.outbox.undiagnosed.push(Responder { to, respond }),
             Outcome::TakeProducerId(respond) => {
-                self.coordinators.producer_ids.serve(cx, (to, respond))
+                self.coordinators.producer_ids.serve(cx, Responder { to, respond })
             }
         }
     }
@@ -215,7 +218,7 @@ impl Parts {
     }
 
     /// Forwards the request of the coordinator in `slot` for a streams group's internal topics.
-    fn create_topics(&mut self, cx: &mut Context<'_>, slot: Key, creation: TopicCreation) {
+    fn create_topics(&mut self, cx: &mut Context<'_>, slot: LogKey, creation: TopicCreation) {
         let asker = Forwarder::Group(AskedTopics::new(slot, &creation));
         self.forward(cx, asker, api::forward::for_streams_group(creation));
     }
@@ -261,7 +264,7 @@ impl Parts {
     }
 
     /// Starts what the scheduler of a log directory has chosen.
-    fn start_queued(&mut self, cx: &mut Context<'_>, dir: usize, request: Queued) {
+    fn start_queued(&mut self, cx: &mut Context<'_>, dir: DirIndex, request: Queued) {
         match request {
             Queued::Commit(slot, class) => self.disk.writer.start_commit(cx, slot, class),
             Queued::Read(read) if self.is_wanted(&read.purpose) => {
@@ -279,7 +282,7 @@ impl Parts {
         }
     }
 
-    fn commit_log(&mut self, cx: &mut Context<'_>, slot: Key) {
+    fn commit_log(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let mut advanced = std::mem::take(&mut self.advanced);
         hosted.partition.advance(&mut advanced);
@@ -302,29 +305,26 @@ impl Parts {
     }
 
     /// Notifies the fetches, produce requests and markers that wait for the partition in `slot`.
-    fn notify(&mut self, cx: &mut Context<'_>, slot: Key, advanced: &mut Advanced) {
+    fn notify(&mut self, cx: &mut Context<'_>, slot: LogKey, advanced: &mut Advanced) {
         // Wake consumers first, so that an acknowledged record can be read on any connection.
         self.fetches.notify(cx, advanced);
         self.shares.partitions.log_changed(cx, slot);
         for (waiter, error) in advanced.acknowledged.drain(..) {
             match waiter.what {
-                WaitsFor::Produce => self.produces.acknowledged(cx, slot, waiter, error),
-                WaitsFor::Marker => {
+                WaitsFor::Produce(request) => {
+                    self.produces.acknowledged(cx, slot, request, waiter, error)
+                }
+                WaitsFor::Marker(call) => {
                     let result = if error.is_none() { Ok(Answer::Written) } else { Err(error) };
                     let answer = Answered { entry: waiter.entry, result };
-                    self.partition_calls.answered(
-                        cx,
-                        &mut self.coordinators,
-                        waiter.request,
-                        [answer],
-                    );
+                    self.partition_calls.answered(cx, &mut self.coordinators, call, [answer]);
                 }
             }
         }
     }
 
     /// A message from shard `from`, which may be this shard.
-    pub fn message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
+    pub fn message(&mut self, cx: &mut Context<'_>, from: ShardId, message: Message) {
         let Parts { produces, fetches, offsets, partition_calls, coordinators, .. } = self;
         match message {
             Message::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
@@ -350,7 +350,7 @@ impl Parts {
             }
             Message::Link(link, LinkMessage::Closed) => self.replication.pushing.link_closed(link),
             Message::Offsets { request, lookups, wanted } => {
-                offsets.serve_shard(cx, from, (request, wanted), lookups);
+                offsets.serve_shard(cx, from, request, wanted, lookups);
             }
             Message::OffsetsFound { request, results } => {
                 offsets.offsets_found(cx, request, results);
@@ -383,7 +383,7 @@ impl Parts {
                     self.coordinator_calls.share_state.answered(cx, key, result);
                 }
                 CoordinatorCaller::ShareOffsets(key, at) => {
-                    self.coordinator_calls.share_offsets.listed(cx, (key, at), answer);
+                    self.coordinator_calls.share_offsets.listed(cx, key, at, answer);
                 }
             },
             Message::CheckpointsSaved(dir, of, is_saved) => {
@@ -402,13 +402,10 @@ impl Parts {
     pub fn forwarding_ended(
         &mut self,
         cx: &mut Context<'_>,
-        key: Key,
+        key: ForwardKey,
         envelope: &EnvelopeRequest,
         result: Result<Vec<u8>, Failure>,
     ) {
-        if key == CREATION {
-            return self.coordinator_calls.share_state.creation_ended(cx, result);
-        }
         match self.forwarded.remove(key) {
             Some(Forwarder::Client { to, after, .. }) => {
                 if result == Err(Failure::Backlog) {
@@ -418,6 +415,9 @@ impl Parts {
                 self.carry_out(cx, to, after(cx.world, envelope, result));
             }
             Some(Forwarder::Group(asked)) => self.coordinators.topics_created(cx, asked, result),
+            Some(Forwarder::ShareState) => {
+                self.coordinator_calls.share_state.creation_ended(cx, result)
+            }
             Some(Forwarder::DeadLetters(topic)) => self.shares.post.created(topic, result),
             None => {}
         }
@@ -449,7 +449,7 @@ impl Parts {
     pub fn completed(&mut self, cx: &mut Context<'_>, completion: Completion) {
         match completion {
             Completion::LogOp { dir, token, job, result } => {
-                self.disk.writer.blocking_done(cx, (dir, token), job, result);
+                self.disk.writer.blocking_done(cx, dir, token, job, result);
             }
             Completion::Checked(key, wrapped, Ok(())) => {
                 let shard = cx.world.shard;
@@ -474,8 +474,8 @@ impl Parts {
                     self.search(cx, read);
                 }
             }
-            Completion::AbortedIndex { entry_ref, slot, step, bytes } => {
-                self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
+            Completion::AbortedIndex { entry_ref, slot, search, plan, bytes } => {
+                self.fetches.on_index_read(cx, entry_ref, slot, search, plan, bytes);
             }
             Completion::Bucket(job) => self.tier.upkeep.job_done(cx, job),
             Completion::Backup(job) => self.tier.backups.job_done(cx, &self.coordinators, job),
@@ -501,7 +501,7 @@ impl Parts {
         result: io::Result<u32>,
         buffer: Option<ReadBuf>,
     ) {
-        match cx.disk.in_flight.remove(Key::from_u64(token)) {
+        match cx.disk.in_flight.remove(DiskWorkKey::from_u64(token)) {
             Some(DiskWork::Log(op)) => self.disk.writer.ring_done(cx, op, result),
             Some(DiskWork::Journal(kind, begun, ticket)) => {
                 note_end(cx, begun, Some(ticket), &result);
@@ -551,6 +551,9 @@ impl Parts {
                     self.coordinator_calls.share_state.ask(cx, caller, key, request)
                 }
                 Event::ShareStateAnswered(to, result) => self.share_state_answered(cx, to, result),
+                Event::CreateShareStateTopic(request) => {
+                    self.forward(cx, Forwarder::ShareState, *request)
+                }
                 Event::SendShareState(broker, call) => self.peers.ask_share_state(cx, broker, call),
                 Event::FindEnds(leader, lookup) if leader == cx.world.config.node_id => {
                     self.offsets.find_ends(cx, lookup)
@@ -622,11 +625,9 @@ impl Parts {
             StateCaller::Partition(key) => {
                 self.shares.partitions.state_answered(cx, &mut self.offsets, key, result)
             }
-            StateCaller::Group(call, of) => {
-                self.coordinators.state_answered(cx, (call, of), result)
-            }
+            StateCaller::Group(call, of) => self.coordinators.state_answered(cx, call, of, result),
             StateCaller::Offsets(call, at, entry) => {
-                self.coordinator_calls.share_offsets.state_read(cx, (call, at, entry), result)
+                self.coordinator_calls.share_offsets.state_read(cx, call, at, entry, result)
             }
         }
     }
@@ -638,14 +639,14 @@ impl Parts {
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
         match purpose {
-            ReadFor::Fetch { request, pass, at, .. } => {
-                self.fetches.fetch_read_done(cx, (request, pass, at), slices);
+            ReadFor::Fetch { entry_ref, .. } => {
+                self.fetches.fetch_read_done(cx, entry_ref, slices);
             }
             ReadFor::Push { link, stream, slot, .. } => {
-                self.replication.pushing.read_done(cx, (link, stream, slot), slices);
+                self.replication.pushing.read_done(cx, link, stream, slot, slices);
             }
-            ReadFor::Load { slot, incarnation, from, .. } => {
-                self.coordinators.load_read_done(cx, (slot, incarnation), from, slices);
+            ReadFor::Load { incarnation, from, .. } => {
+                self.coordinators.load_read_done(cx, incarnation, from, slices);
             }
             ReadFor::Offsets { request, at, .. } => {
                 // A timestamp search returns no slices, so success here means that memory ran out.
@@ -667,12 +668,12 @@ impl Parts {
 
     fn is_wanted(&self, purpose: &ReadFor) -> bool {
         match *purpose {
-            ReadFor::Fetch { request, .. } => self.fetches.contains(request),
+            ReadFor::Fetch { entry_ref: FetchEntry { request, .. }, .. } => {
+                self.fetches.contains(request)
+            }
             ReadFor::Push { .. } => true,
             ReadFor::Offsets { request, .. } => self.offsets.contains(request),
-            ReadFor::Load { slot, incarnation, .. } => {
-                self.coordinators.incarnation_of(slot) == Some(incarnation)
-            }
+            ReadFor::Load { incarnation, .. } => self.coordinators.is_running(incarnation),
         }
     }
 }

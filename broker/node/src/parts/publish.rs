@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog_cluster::membership::handle::MembershipMessage;
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::cluster::holds::Holds;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{Delta, TopicImage, TopicPartition, no_effect};
 use ringlog_metrics::change_log::{ChangeLog, record_elections};
 use ringlog_partition::replica::TopicName;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_wire::Uuid;
 
@@ -30,7 +31,7 @@ pub struct Publisher {
     /// Whether a delta has arrived that is not yet reported as applied.
     is_applying: bool,
     /// The log directories that were not waited for, and have not caught up.
-    lagging: BTreeSet<usize>,
+    lagging: BTreeSet<DirIndex>,
     /// Logs partition changes. Only shard 0 uses it.
     pub change_log: ChangeLog,
 }
@@ -79,7 +80,7 @@ impl Publisher {
         }
         lifecycle.apply_tiering(cx, delta);
         // These concern the whole process, so one shard does them.
-        if cx.world.shard == 0 {
+        if cx.world.shard == ShardId::FIRST {
             if !names.is_empty() || delta.removes_replica_from(cx.shared.config.node_id) {
                 checkpoints.forget_deleted(cx);
             }
@@ -118,11 +119,11 @@ impl Publisher {
         }
         let dirs = &cx.shared.dirs.open;
         let is_settled =
-            |dir: &usize| lifecycle.is_settled(*dir) && !checkpoints.names_deleted(*dir);
+            |dir: &DirIndex| lifecycle.is_settled(*dir) && !checkpoints.names_deleted(*dir);
         for dir in self.lagging.extract_if(.., is_settled) {
             dirs[dir].set_lagging(false);
         }
-        let unsettled = (0..dirs.len()).filter(|dir| !is_settled(dir));
+        let unsettled = DirIndex::all(dirs.len()).filter(|dir| !is_settled(dir));
         if self.is_applying && unsettled.clone().all(|dir| dirs[dir].is_down()) {
             let new = unsettled.filter(|dir| self.lagging.insert(*dir));
             for dir in new {
@@ -141,7 +142,7 @@ impl Publisher {
 
 /// The problems concern the whole process, so only shard 0 logs them.
 fn problems_to_log(cx: &Context<'_>) -> Vec<String> {
-    if cx.world.shard == 0 { cx.world.configuration_problems() } else { Vec::new() }
+    if cx.world.shard == ShardId::FIRST { cx.world.configuration_problems() } else { Vec::new() }
 }
 
 fn log_new_problems(cx: &Context<'_>, before: &[String]) {
@@ -188,7 +189,7 @@ fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
         Place::Leader(slot) | Place::Follower(slot) => Some(slot),
         _ => None,
     });
-    let slots: Vec<Key> = slots.collect();
+    let slots: Vec<LogKey> = slots.collect();
     if slots.is_empty() {
         return;
     }

@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
 use ringlog_net::link::{Destination, Link};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Landing;
 use ringlog_shard::{CloseReason, ConnId};
 
@@ -123,7 +123,7 @@ impl Peers {
     }
 
     /// Lets the followers in these slots report these log start offsets, which are now on the disk.
-    pub fn log_starts_saved(&mut self, cx: &mut Context<'_>, starts: Vec<(Key, i64)>) {
+    pub fn log_starts_saved(&mut self, cx: &mut Context<'_>, starts: Vec<(LogKey, i64)>) {
         for (slot, log_start) in starts {
             let Some(hosted) = cx.logs.get_mut(slot) else { continue };
             hosted.partition.saved_log_start = log_start;

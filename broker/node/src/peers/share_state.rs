@@ -13,7 +13,7 @@ use ringlog_api::share_state::{Delete, Entry, Initialize, Read, StateApi, Summar
 use ringlog_coordinators::Answer;
 use ringlog_coordinators::share::state::{StateRequest, StateResult};
 use ringlog_net::link::{Destination, Link, Response};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::StateCallKey;
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::{ErrorCode, Uuid};
 
@@ -34,7 +34,7 @@ const RANGES_MAX: usize = 50_000;
 /// A connection, with the calls of its request in flight by topic and partition.
 struct Channel {
     link: Link,
-    sent: BTreeMap<(Uuid, i32), Key>,
+    sent: BTreeMap<(Uuid, i32), StateCallKey>,
 }
 
 /// The calls of one kind that wait, and their connections. A connection is made only when all those
@@ -51,13 +51,13 @@ pub struct StateSender {
     pools: [Pool; LINKS_MAX.len()],
 }
 
-fn answer(cx: &mut Context<'_>, call: Key, result: Result<StateResult, ErrorCode>) {
+fn answer(cx: &mut Context<'_>, call: StateCallKey, result: Result<StateResult, ErrorCode>) {
     let caller = CoordinatorCaller::ShareState(call);
     let answer = result.map(Answer::Share);
     cx.post(cx.world.shard, Message::Coordinated { caller, answer });
 }
 
-fn fail(cx: &mut Context<'_>, call: Key) {
+fn fail(cx: &mut Context<'_>, call: StateCallKey) {
     answer(cx, call, Err(ErrorCode::CoordinatorNotAvailable));
 }
 

@@ -10,7 +10,7 @@ use ringlog_metadata::{TopicPartition, names};
 use ringlog_net::link::backoff;
 use ringlog_partition::replica::schedule::Schedule;
 use ringlog_partition::replica::{FetchPosition, FollowerError, Partition};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Landing};
 use ringlog_storage::epochs::EpochEnd;
@@ -81,7 +81,7 @@ impl Followed {
         &self,
         cx: &'a Context<'_>,
         of: TopicPartition,
-    ) -> Option<(Key, &'a Partition<LogMemory>)> {
+    ) -> Option<(LogKey, &'a Partition<LogMemory>)> {
         following(cx, of, self.leader)
     }
 
@@ -241,7 +241,7 @@ pub fn following<'a>(
     cx: &'a Context<'_>,
     of: TopicPartition,
     leader: i32,
-) -> Option<(Key, &'a Partition<LogMemory>)> {
+) -> Option<(LogKey, &'a Partition<LogMemory>)> {
     let Some(Place::Follower(slot)) = cx.world.place(of) else { return None };
     let partition = &cx.logs.get(slot)?.partition;
     (partition.followed() == Some(leader)).then_some((slot, partition))
@@ -249,7 +249,7 @@ pub fn following<'a>(
 
 fn append(
     cx: &mut Context<'_>,
-    slot: Key,
+    slot: LogKey,
     position: FetchPosition,
     records: Records<'_>,
 ) -> Result<FetchPosition, FollowerError> {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringlog_api::Request;
+use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::{Operation, Resource, Subject};
 use ringlog_partition::replica::pusher::LinkId;
@@ -31,7 +32,7 @@ struct OpenLink {
     /// The follower, if the broker has an authorizer.
     subject: Option<Subject>,
     /// The shards that have got entries of this link.
-    owners: BTreeSet<usize>,
+    owners: BTreeSet<ShardId>,
     /// Every report on the bus holds a clone of this.
     waiting: Arc<()>,
     /// When the last report arrived, in steady-clock milliseconds.
@@ -67,7 +68,7 @@ impl Links {
         }
         link.heard_ms = cx.core.steady_ms();
         cx.outbox.to_clients.push_back((conn, ToClient::Reply(request.sequence, None)));
-        let mut by_owner = BTreeMap::<usize, Vec<Entry>>::new();
+        let mut by_owner = BTreeMap::<ShardId, Vec<Entry>>::new();
         for entry in entries {
             let of: TopicPartition = entry.stream.into();
             let owner = match cx.world.place(of) {

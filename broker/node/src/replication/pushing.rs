@@ -10,7 +10,7 @@ use ringlog_metadata::cluster::throttle;
 use ringlog_metadata::cluster::throttle::{Side, Throttle};
 use ringlog_partition::replica::pusher::{LinkId, Pusher, Step};
 use ringlog_partition::replica::{Partition, read_error};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::ReadPlan;
@@ -63,7 +63,7 @@ pub fn leader_throttle<'a>(
 }
 
 /// The key of a partition's open log, or the error that a Fetch request would get.
-fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
+fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<LogKey, ErrorCode> {
     match cx.world.place(of) {
         Some(Place::Leader(slot) | Place::Follower(slot)) => Ok(slot),
         Some(Place::Failed) => Err(ErrorCode::KafkaStorageError),
@@ -76,7 +76,7 @@ fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
 /// Also returns the offset at which the plan begins.
 fn plan_read(
     cx: &mut Context<'_>,
-    slot: Key,
+    slot: LogKey,
     offsets: Range<i64>,
     bytes_max: usize,
 ) -> (i64, Result<ReadPlan<Slice>, ErrorCode>) {
@@ -205,7 +205,7 @@ impl Pushing {
                 }
                 Err(code) => Err(code),
             };
-            self.send_records(cx, (link, stream, slot), slices);
+            self.send_records(cx, link, stream, slot, slices);
         }
         for (link, pushes) in std::mem::take(&mut self.unsent) {
             cx.post(link.shard, Message::Link(link, LinkMessage::Pushes(pushes)));
@@ -216,18 +216,22 @@ impl Pushing {
     pub fn read_done(
         &mut self,
         cx: &mut Context<'_>,
-        stream: (LinkId, StreamId, Key),
+        link: LinkId,
+        stream: StreamId,
+        slot: LogKey,
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
         self.disk_reads -= 1;
-        self.send_records(cx, stream, slices);
+        self.send_records(cx, link, stream, slot, slices);
     }
 
     /// Pushes the records that were read. No slices mean that the stream has to try again later.
     fn send_records(
         &mut self,
         cx: &mut Context<'_>,
-        (link, stream, slot): (LinkId, StreamId, Key),
+        link: LinkId,
+        stream: StreamId,
+        slot: LogKey,
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
         let read = slices.as_ref().map_err(|code| *code);

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::TopicPartition;
 use ringlog_net::link::{Destination, Link};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::{CloseReason, ConnId, Queue};
 use ringlog_storage::{CHECK_STEP_BYTES, Checked, DiskError, Log, Refill, SegmentCheck};
 use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
@@ -58,7 +58,7 @@ struct Damage {
 
 /// The check of one log.
 struct Task {
-    slot: Key,
+    slot: LogKey,
     /// The offset that a reader waits for. It is `None` if the whole log is checked.
     wanted: Option<i64>,
     /// Whether the other replicas are asked to check their logs if damage is found.
@@ -88,7 +88,7 @@ enum Stage {
 /// The repairs of one shard. It runs one task at a time.
 #[derive(Default)]
 pub struct Repairs {
-    damaged: BTreeMap<Key, Damage>,
+    damaged: BTreeMap<LogKey, Damage>,
     /// A log has at most one task for a reader, and one for the whole log.
     waiting: VecDeque<Task>,
     running: Option<(Task, Stage)>,
@@ -99,7 +99,7 @@ pub struct Repairs {
 }
 
 /// The log in `slot`, if it is in service and its partition has other replicas.
-fn repairable<'a>(cx: &'a Context<'_>, slot: Key) -> Option<&'a Log<LogMemory>> {
+fn repairable<'a>(cx: &'a Context<'_>, slot: LogKey) -> Option<&'a Log<LogMemory>> {
     let hosted = cx.logs.get(slot).filter(|it| !it.deleted && !cx.world.stopping)?;
     let replicas = &cx.world.image.partition(hosted.of.topic, hosted.of.index)?.replicas;
     Some(&hosted.partition.log).filter(|log| replicas.len() > 1 && !log.is_failed())
@@ -107,7 +107,7 @@ fn repairable<'a>(cx: &'a Context<'_>, slot: Key) -> Option<&'a Log<LogMemory>> 
 
 impl Repairs {
     /// A read at `offset` has found damage. Returns whether the reader should wait for the repair.
-    pub fn found(&mut self, cx: &Context<'_>, slot: Key, offset: i64) -> bool {
+    pub fn found(&mut self, cx: &Context<'_>, slot: LogKey, offset: i64) -> bool {
         if repairable(cx, slot).is_none() {
             return false;
         }
@@ -121,7 +121,7 @@ impl Repairs {
         cx.core.steady_ms() - self.note(cx, slot, offset).since_ms < READERS_WAIT_MS
     }
 
-    fn note(&mut self, cx: &Context<'_>, slot: Key, offset: i64) -> &mut Damage {
+    fn note(&mut self, cx: &Context<'_>, slot: LogKey, offset: i64) -> &mut Damage {
         let since_ms = cx.core.steady_ms();
         let retry_ms = Some(since_ms + RETRY_MS);
         let new = Damage {
@@ -139,14 +139,14 @@ impl Repairs {
     }
 
     /// Checks a whole log in the background, unless that is happening already.
-    pub fn verify(&mut self, cx: &Context<'_>, slot: Key) {
+    pub fn verify(&mut self, cx: &Context<'_>, slot: LogKey) {
         let mut tasks = self.waiting.iter().chain(self.running.iter().map(|(task, _)| task));
         if !tasks.any(|task| task.slot == slot && task.wanted.is_none()) {
             self.begin(cx, slot, None, false);
         }
     }
 
-    fn begin(&mut self, cx: &Context<'_>, slot: Key, wanted: Option<i64>, warns_others: bool) {
+    fn begin(&mut self, cx: &Context<'_>, slot: LogKey, wanted: Option<i64>, warns_others: bool) {
         match repairable(cx, slot).and_then(|log| log.check_from(wanted.unwrap_or(0))) {
             Some(check) => self.queue(Task { slot, wanted, warns_others, check, patched: None }),
             None if wanted.is_some() => drop(self.damaged.remove(&slot)),

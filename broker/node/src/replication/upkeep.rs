@@ -4,7 +4,7 @@
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::IsrChange;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 
 use crate::context::Context;
@@ -16,7 +16,7 @@ use crate::logs::checkpoints::Checkpoints;
 const CHECKPOINT_SECONDS: i64 = 5;
 
 /// Sends the proposal of the leader in `slot` on its way, if it has a new one.
-pub fn propose_isr(cx: &mut Context<'_>, slot: Key) {
+pub fn propose_isr(cx: &mut Context<'_>, slot: LogKey) {
     if let Some(hosted) = cx.logs.get_mut(slot)
         && let Some(change) = hosted.partition.take_isr_change()
     {
@@ -34,7 +34,7 @@ pub fn propose_isr(cx: &mut Context<'_>, slot: Key) {
 
 /// Logs an error if a follower whose last record has `last_epoch` has diverged within the present
 /// leader epoch. That must never happen, because this leader has appended all records of its epoch.
-pub fn check_divergence(cx: &mut Context<'_>, slot: Key, replica_id: i32, last_epoch: i32) {
+pub fn check_divergence(cx: &mut Context<'_>, slot: LogKey, replica_id: i32, last_epoch: i32) {
     if let Some(partition) = cx.logs.get(slot).map(|hosted| &hosted.partition)
         && last_epoch == partition.leader_epoch
         && cx.lines.allow()

@@ -25,12 +25,13 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::fetch::{Claimant, Fetched, Grant, Groups, PartitionFetch, Requester, Tiered};
 use ringlog_api::{ReplyTo, Request, fetch};
+use ringlog_ids::ShardId;
 use ringlog_metadata::Isolation;
 use ringlog_metrics::snapshot::FetchFigures;
 use ringlog_partition::fetch_session::Sessions;
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::{Advanced, SessionWatcher, TopicName, Watcher};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{FetchKey, HandoverKey, LogKey, SessionKey, SharePartitionKey};
 use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
@@ -43,7 +44,7 @@ use self::handover::{Client, Parked};
 use self::long_reads::{LongRead, Step};
 use self::response::{bytes_per_shard, count_fetched};
 use crate::context::Context;
-use crate::files::read::{ColdRead, ReadFor, within_a_read};
+use crate::files::read::{ColdRead, FetchEntry, ReadFor, within_a_read};
 use crate::memory::account::Charge;
 use crate::message::event::Event;
 use crate::message::{FetchPart, Message};
@@ -89,13 +90,13 @@ enum Origin {
     Client(ReplyTo),
     /// Part of a fetch on another shard. That shard is notified once when there is more data.
     Shard {
-        shard: usize,
-        request: Key,
+        shard: ShardId,
+        request: FetchKey,
         pass: u32,
-        session: Option<Key>,
+        session: Option<SessionKey>,
     },
     /// The share partition with this key, on this shard.
-    Share(Key),
+    Share(SharePartitionKey),
 }
 
 /// Which partitions the response includes (rule 49 of `wire/PROTOCOL.md`).
@@ -106,7 +107,7 @@ enum Reader {
     /// All requested partitions; the client also asks for a new session.
     New { by_id: bool },
     /// Only the partitions that changed in this session.
-    Session(Key),
+    Session(SessionKey),
 }
 
 /// The data that a pass still has to read from the disk for one entry.
@@ -171,7 +172,8 @@ impl PendingFetch {
     fn part(
         cx: &Context<'_>,
         origin: Origin,
-        (requester, isolation): (Requester, Isolation),
+        requester: Requester,
+        isolation: Isolation,
         fetches: Vec<(PartitionFetch, Result<Place, ErrorCode>)>,
         bytes_max: usize,
     ) -> PendingFetch {
@@ -314,17 +316,17 @@ fn group(names: impl Iterator<Item = Arc<TopicName>>) -> Groups {
 #[derive(Default)]
 pub struct Fetches {
     /// The parts of a fetch are the disk reads and other shards of its current pass.
-    pending: Gathers<PendingFetch>,
+    pending: Gathers<FetchKey, PendingFetch>,
     /// The connections whose last fetch was cut short.
     slow: FxHashSet<ConnId>,
     /// When each connection last got an answer about records that are only in the bucket.
     bucket_readers: FxHashMap<ConnId, Instant>,
     /// The fetch of each connection that has one.
-    by_connection: FxHashMap<ConnId, Key>,
+    by_connection: FxHashMap<ConnId, FetchKey>,
     /// When fetches make their next pass at the latest.
-    deadlines: BTreeSet<(Instant, Key)>,
+    deadlines: BTreeSet<(Instant, FetchKey)>,
     /// The fetches that have more to read, and make their next pass at the end of this turn.
-    woken: BTreeSet<Key>,
+    woken: BTreeSet<FetchKey>,
     /// The end of the [`NEW_LEADER_PERIOD`].
     is_new_leader_until: Option<Instant>,
     sessions: Sessions,
@@ -333,7 +335,7 @@ pub struct Fetches {
     /// How many requests have come from followers.
     of_followers: u64,
     /// The fetches that wait for their session. Their parts are the other shards.
-    parked: Gathers<Parked>,
+    parked: Gathers<HandoverKey, Parked>,
 }
 
 impl Fetches {
@@ -399,7 +401,7 @@ impl Fetches {
     }
 
     /// Whether that fetch is still in progress.
-    pub fn contains(&self, key: Key) -> bool {
+    pub fn contains(&self, key: FetchKey) -> bool {
         self.pending.get(key).is_some()
     }
 
@@ -431,7 +433,7 @@ impl Fetches {
     ///
     /// The open reads no longer serve this fetch. So that a consumer still makes progress on a disk
     /// that is always this slow, the next fetch of the connection waits for [`PARTS_WAIT_MAX`].
-    fn cut_short(&mut self, cx: &mut Context<'_>, key: Key) {
+    fn cut_short(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         let now = cx.core.now();
         let lacks_shard =
@@ -445,7 +447,7 @@ impl Fetches {
         }
         match pending.origin {
             Origin::Shard { shard, request, pass, session } => {
-                self.answer_shard(cx, key, (shard, request, pass), session)
+                self.answer_shard(cx, key, shard, request, pass, session)
             }
             Origin::Client(_) | Origin::Share(_) => self.answer_fetch(cx, key),
         }
@@ -497,7 +499,7 @@ impl Fetches {
     }
 
     /// Reads everything the fetch asks for, once.
-    fn fetch_pass(&mut self, cx: &mut Context<'_>, key: Key) {
+    fn fetch_pass(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         let Some(reader) = self.pending.get(key).map(|pending| pending.reader) else { return };
         let fetches = match reader {
             Reader::Session(session) => Some(self.session_fetches(cx, session).unwrap_or_default()),
@@ -521,7 +523,7 @@ impl Fetches {
         let PendingFetch { bytes_max: whole, bytes_min, isolation, requester, .. } = *pending;
         let bytes_max = bytes_per_shard(&fetches, whole).max(bytes_min.min(whole));
         let Pass { results, colds, remote } =
-            self.read_fetches(cx, &fetches, (bytes_max, whole), (requester, isolation));
+            self.read_fetches(cx, &fetches, bytes_max, whole, requester, isolation);
         let Some(pending) = self.pending.get_mut(key) else { return };
         pending.rests_until = cx.core.now() + rest_after(fetches.len());
         pending.fetches = fetches;
@@ -558,7 +560,7 @@ impl Fetches {
             cx.post(shard, Message::Fetch(part));
         }
         for ColdEntry { at, bytes_max, cold } in colds {
-            self.begin_cold(cx, (key, pass, at), bytes_max, cold);
+            self.begin_cold(cx, FetchEntry { request: key, pass, at }, bytes_max, cold);
         }
     }
 
@@ -568,8 +570,10 @@ impl Fetches {
         &mut self,
         cx: &mut Context<'_>,
         fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
-        (share, whole): (usize, usize),
-        reading: (Requester, Isolation),
+        share: usize,
+        whole: usize,
+        requester: Requester,
+        isolation: Isolation,
     ) -> Pass {
         let mut left = share;
         let mut results = Vec::with_capacity(fetches.len());
@@ -587,8 +591,8 @@ impl Fetches {
                 }
                 place => {
                     let bytes_max = fetch.bytes_max.min(left);
-                    let (result, cold) =
-                        self.fetch_partition(cx, fetch, place, reading, bytes_max, !found);
+                    let (result, cold) = self
+                        .fetch_partition(cx, fetch, place, requester, isolation, bytes_max, !found);
                     // Skip the disk read if the response is already full.
                     let cold = cold.filter(|_| bytes_max > 0 || !found);
                     left = left.saturating_sub(result.bytes());
@@ -609,10 +613,11 @@ impl Fetches {
     fn begin_cold(
         &mut self,
         cx: &mut Context<'_>,
-        (request, pass, at): (Key, u32, usize),
+        entry_ref: FetchEntry,
         bytes_max: usize,
         cold: Cold,
     ) {
+        let FetchEntry { request, pass, at } = entry_ref;
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
@@ -623,13 +628,13 @@ impl Fetches {
         let Ok(Place::Leader(slot) | Place::Follower(slot)) = place else { return };
         match cold {
             Cold::Records(plan) => {
-                let purpose = ReadFor::Fetch { request, pass, at, from, upto, bytes_max };
+                let purpose = ReadFor::Fetch { entry_ref, from, upto, bytes_max };
                 let read = ColdRead { slot, purpose, plan: within_a_read(plan) };
                 pending.reading.insert(at, LongRead::of(&read));
                 cx.emit(Event::Read(read));
             }
             Cold::Aborted(next) => {
-                aborted::read_index(cx, (request, pass, at), slot, next);
+                aborted::read_index(cx, entry_ref, slot, next);
             }
         }
     }
@@ -640,7 +645,8 @@ impl Fetches {
         cx: &mut Context<'_>,
         fetch: &PartitionFetch,
         place: Result<Place, ErrorCode>,
-        (requester, isolation): (Requester, Isolation),
+        requester: Requester,
+        isolation: Isolation,
         bytes_max: usize,
         min_one: bool,
     ) -> (Fetched, Option<Cold>) {
@@ -702,7 +708,9 @@ impl Fetches {
 
     /// Whether a read is for another broker's repair.
     pub fn is_for_repair(&self, purpose: ReadFor) -> bool {
-        let ReadFor::Fetch { request, .. } = purpose else { return false };
+        let ReadFor::Fetch { entry_ref: FetchEntry { request, .. }, .. } = purpose else {
+            return false;
+        };
         self.pending.get(request).is_some_and(|it| it.requester == Requester::Repairer)
     }
 
@@ -710,9 +718,10 @@ impl Fetches {
     pub fn fetch_read_done(
         &mut self,
         cx: &mut Context<'_>,
-        (request, pass, at): (Key, u32, usize),
+        entry_ref: FetchEntry,
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
+        let FetchEntry { request, pass, at } = entry_ref;
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
@@ -730,7 +739,7 @@ impl Fetches {
                 // No memory to read into, or the log has changed.
                 pending.is_short |= slices.is_empty();
                 pending.results[at].slices = slices;
-                return self.search_aborted(cx, (request, pass, at));
+                return self.search_aborted(cx, entry_ref);
             }
             Step::Done(Err(code)) => {
                 pending.results[at] = Fetched::error(&pending.fetches[at].0, code)
@@ -740,7 +749,7 @@ impl Fetches {
     }
 
     /// All disk reads of entry `at` have ended.
-    fn entry_read(&mut self, cx: &mut Context<'_>, request: Key, at: usize) {
+    fn entry_read(&mut self, cx: &mut Context<'_>, request: FetchKey, at: usize) {
         let Some(pending) = self.pending.get_mut(request) else { return };
         pending.reading.remove(&at);
         if self.pending.part_done(request) {
@@ -749,7 +758,7 @@ impl Fetches {
     }
 
     /// Everything was read once: answer, or wait for more.
-    fn fetch_pass_done(&mut self, cx: &mut Context<'_>, key: Key) {
+    fn fetch_pass_done(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         let now = cx.core.now();
         if let Some(pending) = self.pending.get_mut(key)
             && pending.waits_for_log(cx)
@@ -770,7 +779,7 @@ impl Fetches {
             return;
         }
         if let Origin::Shard { shard, request, pass, session } = pending.origin {
-            return self.answer_shard(cx, key, (shard, request, pass), session);
+            return self.answer_shard(cx, key, shard, request, pass, session);
         }
         if let Origin::Share(share) = pending.origin {
             return self.answer_share(cx, key, share);
@@ -814,7 +823,7 @@ impl Fetches {
     }
 
     /// What [`Fetched::marks`] would be now.
-    fn marks(&self, cx: &Context<'_>, slot: Key) -> Option<(i64, i64, i64, i32, u32)> {
+    fn marks(&self, cx: &Context<'_>, slot: LogKey) -> Option<(i64, i64, i64, i32, u32)> {
         let (it, epoch) = cx.logs.get(slot).map(|it| (&it.partition, it.partition_epoch))?;
         let log_start = it.log.log_start_offset();
         let durable = it.log.durable_offset();
@@ -822,7 +831,7 @@ impl Fetches {
     }
 
     /// Begins or ends watching the partitions of fetch `key` that are here.
-    fn watch_all(&mut self, cx: &mut Context<'_>, key: Key, watcher: Watcher, begin: bool) {
+    fn watch_all(&mut self, cx: &mut Context<'_>, key: FetchKey, watcher: Watcher, begin: bool) {
         let Some(pending) = self.pending.get(key) else { return };
         for (_, place) in &pending.fetches {
             let Ok(Place::Leader(slot) | Place::Follower(slot)) = *place else { continue };
@@ -832,7 +841,7 @@ impl Fetches {
     }
 
     /// A watched partition has more. The fetch reads it in [`Fetches::run_woken`].
-    pub fn wake_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+    pub fn wake_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         let is_waiting = self.pending.is_complete(key);
         let Some(pending) = self.pending.get_mut(key) else { return };
         pending.woken = true;
@@ -857,14 +866,14 @@ impl Fetches {
     }
 
     /// Runs a pass of a waiting fetch. Does nothing if a pass is already in progress.
-    fn resume_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+    fn resume_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         if self.pending.is_complete(key) {
             self.fetch_pass(cx, key);
         }
     }
 
     /// Answers a waiting fetch early, with what there is.
-    fn hurry_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+    fn hurry_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         let now = cx.core.now();
         let Some(pending) = self.pending.get_mut(key) else { return };
         self.deadlines.remove(&(pending.deadline, key));
@@ -886,7 +895,7 @@ impl Fetches {
     }
 
     /// Answers a client's fetch, unless its records have to wait for room.
-    fn answer_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+    fn answer_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         let Origin::Client(to) = pending.origin else { return };
         let now = cx.core.now();
@@ -920,7 +929,7 @@ impl Fetches {
                 (pending.topics, results, session)
             }
             Reader::Session(session) => {
-                self.incremental_response(cx, (session, key), &pending, results)
+                self.incremental_response(cx, session, key, &pending, results)
             }
         };
         let gone = session == 0 && matches!(pending.reader, Reader::Session(_));
@@ -931,7 +940,7 @@ impl Fetches {
     }
 
     /// Another shard's fetch wants these partitions of this shard.
-    pub fn serve_shard(&mut self, cx: &mut Context<'_>, shard: usize, part: FetchPart) {
+    pub fn serve_shard(&mut self, cx: &mut Context<'_>, shard: ShardId, part: FetchPart) {
         let FetchPart { request, pass, cut_at, bytes_max, requester, isolation, session, fetches } =
             part;
         let place = |fetch: &PartitionFetch| {
@@ -942,7 +951,7 @@ impl Fetches {
         let places: Vec<_> = fetches.iter().map(place).collect();
         let origin = Origin::Shard { shard, request, pass, session };
         let fetches = fetches.into_iter().zip(places).collect();
-        let pending = PendingFetch::part(cx, origin, (requester, isolation), fetches, bytes_max);
+        let pending = PendingFetch::part(cx, origin, requester, isolation, fetches, bytes_max);
         let key = self.pending.insert(PendingFetch { cut_at, ..pending });
         self.fetch_pass(cx, key);
     }
@@ -950,9 +959,11 @@ impl Fetches {
     fn answer_shard(
         &mut self,
         cx: &mut Context<'_>,
-        key: Key,
-        (shard, request, pass): (usize, Key, u32),
-        session: Option<Key>,
+        key: FetchKey,
+        shard: ShardId,
+        request: FetchKey,
+        pass: u32,
+        session: Option<SessionKey>,
     ) {
         let Some(pending) = self.pending.get(key) else { return };
         let moved: Vec<u32> = pending
@@ -981,7 +992,13 @@ impl Fetches {
 
     /// Registers another shard's session as a watcher of the partitions that fetch `key` has read
     /// here.
-    fn watch_places(&mut self, cx: &mut Context<'_>, key: Key, shard: usize, session: Key) {
+    fn watch_places(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: FetchKey,
+        shard: ShardId,
+        session: SessionKey,
+    ) {
         let Some(pending) = self.pending.get(key) else { return };
         for (fetch, place) in &pending.fetches {
             let Ok(Place::Leader(slot) | Place::Follower(slot)) = *place else { continue };
@@ -995,7 +1012,7 @@ impl Fetches {
     pub fn fetched(
         &mut self,
         cx: &mut Context<'_>,
-        request: Key,
+        request: FetchKey,
         pass: u32,
         results: Vec<Fetched>,
     ) {

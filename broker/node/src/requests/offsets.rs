@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use ringlog_api::ReplyTo;
 use ringlog_api::outcome::Respond;
 use ringlog_api::partitions::{Found, OffsetFound, OffsetLookup};
+use ringlog_ids::ShardId;
 use ringlog_metadata::Isolation;
 use ringlog_partition::gather::{ByShard, Gathers};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{LogKey, OffsetLookupKey, ShareOffsetsKey, SharePartitionKey};
 use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_storage::ReadPlan;
@@ -18,6 +19,7 @@ use ringlog_wire::api::list_offsets::{EARLIEST, EARLIEST_LOCAL, LATEST, MAX_TIME
 use ringlog_wire::error::ErrorCode;
 
 use crate::context::Context;
+use crate::context::outbox::Responder;
 use crate::disk::reader::DiskReader;
 use crate::files::read::{ColdRead, ReadFor};
 use crate::message::Message;
@@ -29,11 +31,11 @@ use crate::tier::reads::{Blocked, Step};
 /// The requester of a lookup. The reference is alive for as long as the client is connected.
 enum Origin {
     Client(ReplyTo, Respond<Vec<OffsetFound>>, Arc<()>),
-    Shard(usize, Key, Weak<()>),
+    Shard(ShardId, OffsetLookupKey, Weak<()>),
     /// The share partition with this key, on this shard.
-    Share(Key),
+    Share(SharePartitionKey),
     /// A DescribeShareGroupOffsets request, which needs no search.
-    Lag(Key),
+    Lag(ShareOffsetsKey),
 }
 
 /// A ListOffsets request, or another shard's part of one.
@@ -60,9 +62,9 @@ const POSTPONED_MAX: usize = 100_000;
 /// The lookups in progress on one shard.
 #[derive(Default)]
 pub struct OffsetLookups {
-    pending: Gathers<PendingOffsets>,
+    pending: Gathers<OffsetLookupKey, PendingOffsets>,
     /// The searches that wait for the bucket, by the key of their log.
-    waiting: BTreeMap<Key, Vec<ColdRead>>,
+    waiting: BTreeMap<LogKey, Vec<ColdRead>>,
     postponed: Vec<Postponed>,
     /// The number of lookups in `postponed`.
     postponed_count: usize,
@@ -86,9 +88,9 @@ impl OffsetLookups {
     pub fn find_for_share(
         &mut self,
         cx: &mut Context<'_>,
-        share: Key,
+        share: SharePartitionKey,
         lookup: OffsetLookup,
-        slot: Key,
+        slot: LogKey,
     ) {
         self.look_up_offsets(cx, Origin::Share(share), vec![lookup], vec![Ok(Place::Leader(slot))]);
     }
@@ -108,7 +110,7 @@ impl OffsetLookups {
     }
 
     /// Whether that lookup is still in progress.
-    pub fn contains(&self, key: Key) -> bool {
+    pub fn contains(&self, key: OffsetLookupKey) -> bool {
         self.pending.get(key).is_some()
     }
 
@@ -219,7 +221,7 @@ impl OffsetLookups {
         &self,
         cx: &Context<'_>,
         lookup: &OffsetLookup,
-        slot: Key,
+        slot: LogKey,
     ) -> Result<Result<Found, (i64, i64, i64)>, ErrorCode> {
         let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let partition = &hosted.partition;
@@ -273,14 +275,14 @@ impl OffsetLookups {
     }
 
     /// Continues the searches that wait for the bucket, in the log in `slot`.
-    pub fn resume_searches(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn resume_searches(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         for read in self.waiting.remove(&slot).unwrap_or_default() {
             cx.emit(Event::Search(read));
         }
     }
 
     /// Whether the client that asked is still there.
-    pub fn is_wanted(&self, request: Key) -> bool {
+    pub fn is_wanted(&self, request: OffsetLookupKey) -> bool {
         match self.pending.get(request).map(|pending| &pending.origin) {
             Some(Origin::Client(..) | Origin::Share(_) | Origin::Lag(_)) => true,
             Some(Origin::Shard(_, _, wanted)) => wanted.strong_count() > 0,
@@ -292,7 +294,7 @@ impl OffsetLookups {
     pub fn offset_search_done(
         &mut self,
         cx: &mut Context<'_>,
-        request: Key,
+        request: OffsetLookupKey,
         at: usize,
         found: Result<Found, ErrorCode>,
     ) {
@@ -306,13 +308,13 @@ impl OffsetLookups {
         self.offset_part_done(cx, request);
     }
 
-    fn offset_part_done(&mut self, cx: &mut Context<'_>, request: Key) {
+    fn offset_part_done(&mut self, cx: &mut Context<'_>, request: OffsetLookupKey) {
         if self.pending.part_done(request) {
             self.answer(cx, request);
         }
     }
 
-    fn answer(&mut self, cx: &mut Context<'_>, request: Key) {
+    fn answer(&mut self, cx: &mut Context<'_>, request: OffsetLookupKey) {
         let Some(PendingOffsets { origin, lookups, results, .. }) = self.pending.remove(request)
         else {
             return;
@@ -322,7 +324,7 @@ impl OffsetLookups {
                 cx.post(shard, Message::OffsetsFound { request, results });
             }
             Origin::Share(share) => cx.emit(ShareEvent::StartFound(share, results[0])),
-            Origin::Client(to, respond, _) => cx.respond((to, respond), results),
+            Origin::Client(to, respond, _) => cx.respond(Responder { to, respond }, results),
             Origin::Lag(request) => {
                 let end = |it: OffsetFound| {
                     if it.error.is_none() { Ok(it.offset) } else { Err(it.error) }
@@ -337,8 +339,9 @@ impl OffsetLookups {
     pub fn serve_shard(
         &mut self,
         cx: &mut Context<'_>,
-        from: usize,
-        (request, wanted): (Key, Weak<()>),
+        from: ShardId,
+        request: OffsetLookupKey,
+        wanted: Weak<()>,
         lookups: Vec<OffsetLookup>,
     ) {
         self.place_and_look_up(cx, Origin::Shard(from, request, wanted), lookups);
@@ -359,7 +362,12 @@ impl OffsetLookups {
     }
 
     /// Another shard has found its part.
-    pub fn offsets_found(&mut self, cx: &mut Context<'_>, request: Key, results: Vec<OffsetFound>) {
+    pub fn offsets_found(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: OffsetLookupKey,
+        results: Vec<OffsetFound>,
+    ) {
         let Some(pending) = self.pending.get_mut(request) else { return };
         for result in results {
             let entry = result.entry as usize;
@@ -370,7 +378,7 @@ impl OffsetLookups {
 }
 
 /// An offset of a log, with its leader epoch.
-fn with_epoch(cx: &Context<'_>, slot: Key, offset: i64) -> Found {
+fn with_epoch(cx: &Context<'_>, slot: LogKey, offset: i64) -> Found {
     let partition = &cx.logs.get(slot)?.partition;
     let epoch = match partition.log.epochs().epoch_for_offset(offset) {
         // The present epoch begins at the end of the log, with or without a record.
@@ -381,14 +389,14 @@ fn with_epoch(cx: &Context<'_>, slot: Key, offset: i64) -> Found {
 }
 
 /// The end of a log, with the leader epoch of its last record.
-fn log_end(cx: &Context<'_>, slot: Key) -> Found {
+fn log_end(cx: &Context<'_>, slot: LogKey) -> Found {
     let log = &cx.logs.get(slot)?.partition.log;
     let end = log.end_offset();
     Some((end, -1, log.epochs().epoch_for_offset(end - 1).unwrap_or(-1)))
 }
 
 /// Whether a client may have seen more records at the previous leader than it can here (KIP-207).
-fn hides_committed(cx: &Context<'_>, lookup: &OffsetLookup, slot: Key) -> bool {
+fn hides_committed(cx: &Context<'_>, lookup: &OffsetLookup, slot: LogKey) -> bool {
     lookup.isolation != Isolation::Replica
         && cx.logs.get(slot).is_some_and(|it| it.partition.is_high_watermark_stale())
 }

@@ -9,14 +9,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringlog_api::ReplyTo;
-use ringlog_api::outcome::{PartitionCall, Respond};
+use ringlog_api::outcome::PartitionCall;
 use ringlog_api::partitions::{Answer, Answers, MarkerSource, PartitionRequest, PartitionRequests};
 use ringlog_coordinators::Markers;
+use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::{Advanced, Role};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{LogKey, PartitionCallKey};
 use ringlog_partition::topics::Place;
 use ringlog_storage::producer::ProducerEntry;
 use ringlog_storage::transaction::Marker;
@@ -24,7 +25,9 @@ use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
 
 use crate::context::Context;
+use crate::context::outbox::Responder;
 use crate::coordinators::Coordinators;
+use crate::files::read::Incarnation;
 use crate::message::event::{Event, RemoteMarker};
 use crate::message::{AfterCheckpoint, Answered, Message, RequestEntry};
 use crate::requests::PARTS_WAIT_MAX;
@@ -38,11 +41,11 @@ const MARKERS_PER_TURN: usize = 2048;
 
 /// The recipient of the answers.
 enum Origin {
-    Client(ReplyTo, Respond<Answers>),
+    Client(Responder<Answers>),
     /// A request from another shard: that shard, its key there, and each entry's position there.
-    Shard(usize, Key, Vec<u32>),
-    /// The transaction coordinator of (slot, incarnation), whose markers these are.
-    Coordinator((Key, u64), Markers),
+    Shard(ShardId, PartitionCallKey, Vec<u32>),
+    /// The transaction coordinator of incarnation, whose markers these are.
+    Coordinator(Incarnation, Markers),
 }
 
 /// A request whose results are being gathered.
@@ -53,7 +56,7 @@ struct Pending {
 
 /// An entry of a request that asks for a marker in a partition of this shard.
 struct MarkerWrite {
-    call_key: Key,
+    call_key: PartitionCallKey,
     entry: u32,
     place: Place,
     subrequest: PartitionRequest,
@@ -61,7 +64,7 @@ struct MarkerWrite {
 
 /// An entry of a DeleteRecords request that waits for the followers.
 struct Deletion {
-    call_key: Key,
+    call_key: PartitionCallKey,
     entry: u32,
     log_start: i64,
     deadline_ms: i64,
@@ -69,7 +72,7 @@ struct Deletion {
 
 impl Deletion {
     /// The deletion's result, or `None` while it still waits for followers.
-    fn outcome(&self, cx: &mut Context<'_>, slot: Key) -> Option<Result<(), ErrorCode>> {
+    fn outcome(&self, cx: &mut Context<'_>, slot: LogKey) -> Option<Result<(), ErrorCode>> {
         let Some(hosted) = cx.logs.get_mut(slot).filter(|it| it.partition.is_leader()) else {
             return Some(Err(ErrorCode::NotLeaderOrFollower));
         };
@@ -88,9 +91,9 @@ impl Deletion {
 /// The requests in progress on one shard.
 #[derive(Default)]
 pub struct PartitionCalls {
-    pending: Gathers<Pending>,
+    pending: Gathers<PartitionCallKey, Pending>,
     /// The deletions that wait for followers, by the slot of their partition.
-    deletions: BTreeMap<Key, Vec<Deletion>>,
+    deletions: BTreeMap<LogKey, Vec<Deletion>>,
     /// The markers that wait for a later turn. Each is an open part of its request.
     postponed: VecDeque<MarkerWrite>,
     /// How many markers this turn has appended or refused.
@@ -109,7 +112,7 @@ impl PartitionCalls {
         call: PartitionCall,
     ) {
         let has_markers = call.subrequests.iter().any(is_marker);
-        let origin = Origin::Client(to, call.respond);
+        let origin = Origin::Client(Responder { to, respond: call.respond });
         let key = self.begin_call(cx, coordinators, origin, call.subrequests);
         if has_markers {
             // The sender repeats a marker that has timed out.
@@ -123,7 +126,7 @@ impl PartitionCalls {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        coordinator: (Key, u64),
+        coordinator: Incarnation,
         mut markers: Markers,
     ) {
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
@@ -150,7 +153,7 @@ impl PartitionCalls {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        coordinator: (Key, u64),
+        coordinator: Incarnation,
         markers: Markers,
     ) {
         let Markers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = markers;
@@ -172,8 +175,8 @@ impl PartitionCalls {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        from: usize,
-        request: Key,
+        from: ShardId,
+        request: PartitionCallKey,
         entries: &[RequestEntry],
     ) {
         let subrequest = |item: &RequestEntry| match cx.world.place(item.of) {
@@ -196,7 +199,7 @@ impl PartitionCalls {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        key: Key,
+        key: PartitionCallKey,
         answers: impl IntoIterator<Item = Answered>,
     ) {
         let Some(pending) = self.pending.get_mut(key) else { return };
@@ -208,10 +211,15 @@ impl PartitionCalls {
         }
     }
 
-    fn answer(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators, key: Key) {
+    fn answer(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        key: PartitionCallKey,
+    ) {
         let Some(Pending { answers, origin }) = self.pending.remove(key) else { return };
         match origin {
-            Origin::Client(to, respond) => cx.respond((to, respond), answers),
+            Origin::Client(client) => cx.respond(client, answers),
             Origin::Shard(shard, request, entries) => {
                 let answers = entries.into_iter().zip(answers);
                 let answers = answers.map(|(entry, result)| Answered { entry, result }).collect();
@@ -231,7 +239,7 @@ impl PartitionCalls {
         coordinators: &mut Coordinators,
         origin: Origin,
         subrequests: PartitionRequests,
-    ) -> Key {
+    ) -> PartitionCallKey {
         let answers = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();
         let key = self.pending.insert(Pending { answers, origin });
         let mut remote = ByShard::default();
@@ -318,14 +326,14 @@ impl PartitionCalls {
         }
     }
 
-    fn await_followers(&mut self, slot: Key, deletion: Deletion) {
+    fn await_followers(&mut self, slot: LogKey, deletion: Deletion) {
         self.pending.add_parts(deletion.call_key, 1);
         self.deletions.entry(slot).or_default().push(deletion);
     }
 
     /// Completes the deletions of the log in `slot` that all live followers have applied or that
     /// have timed out.
-    pub fn check_deletions(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn check_deletions(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let Some(mut deletions) = self.deletions.remove(&slot) else { return };
         deletions.retain(|deletion| {
             let Some(outcome) = deletion.outcome(cx, slot) else { return true };
@@ -357,7 +365,12 @@ impl PartitionCalls {
     }
 
     /// Holds a request back until the log start offsets of its (entry, slot) pairs are on disk.
-    fn await_checkpoint(&mut self, cx: &mut Context<'_>, request: Key, deletions: Vec<(u32, Key)>) {
+    fn await_checkpoint(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: PartitionCallKey,
+        deletions: Vec<(u32, LogKey)>,
+    ) {
         let mut by_dir = BTreeMap::<_, Vec<_>>::new();
         for (entry, slot) in &deletions {
             by_dir.entry(cx.logs.dir_of(*slot)).or_default().push(*entry);
@@ -366,10 +379,10 @@ impl PartitionCalls {
         let slots: BTreeSet<_> = deletions.into_iter().map(|(_, slot)| slot).collect();
         let report = |slot| Some(cx.logs.get_mut(slot)?.report_offsets());
         let ends = slots.into_iter().filter_map(report).collect();
-        cx.post(0, Message::RecoveryPoints(ends));
+        cx.post(ShardId::FIRST, Message::RecoveryPoints(ends));
         for (dir, entries) in by_dir {
             let after = AfterCheckpoint::Deletions { request, entries };
-            cx.post(0, Message::SaveCheckpoints(dir, after));
+            cx.post(ShardId::FIRST, Message::SaveCheckpoints(dir, after));
         }
     }
 

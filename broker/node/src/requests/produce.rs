@@ -23,6 +23,7 @@ use ringlog_api::produce::{Entry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse
 use ringlog_api::{PARTITIONS_MAX, ReplyTo, Request, produce};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::space::SpaceAccount;
+use ringlog_ids::ShardId;
 use ringlog_metadata::access::{Operation, Resource};
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{TopicPartition, names};
@@ -31,7 +32,7 @@ use ringlog_metrics::waits::Wait;
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::early::{EarlyProducers, UnknownPartitions};
 use ringlog_partition::replica::{Acks, Guard, Partition, Role, TopicName, Waiter, WaitsFor};
-use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::slab::{LogKey, ProduceKey, SharePartitionKey, Slab, VerificationKey};
 use ringlog_partition::topics::{Place, Topic};
 use ringlog_partition::validate;
 use ringlog_partition::validate::{BatchContext, ProduceError};
@@ -64,7 +65,7 @@ use crate::requests::saturation::Saturation;
 enum Producer {
     Client(ReplyTo),
     /// The share partition with this key, which writes dead letters.
-    Share(Key),
+    Share(SharePartitionKey),
 }
 
 /// A produce request that waits for its partitions; each waiting entry is one part. Most requests
@@ -86,7 +87,7 @@ enum Stage {
     /// The batch is valid, and has the form in which it is stored.
     Checked,
     /// The batch is checked, and its transaction was verified for the log in this slot.
-    Verified(Key, Guard),
+    Verified(LogKey, Guard),
 }
 
 /// A batch on its way to a partition of this shard, without its bytes.
@@ -100,9 +101,9 @@ struct Offer {
 
 impl Offer {
     /// The batch at position `entry` of a `request` that waits on `shard`.
-    fn received(to: TopicPartition, shard: usize, request: Key, entry: u32) -> Offer {
-        let what = WaitsFor::Produce;
-        let waiter = Waiter { what, shard, request, entry, base_offset: -1, log_append_time: -1 };
+    fn received(to: TopicPartition, shard: ShardId, request: ProduceKey, entry: u32) -> Offer {
+        let what = WaitsFor::Produce(request);
+        let waiter = Waiter { what, shard, entry, base_offset: -1, log_append_time: -1 };
         Offer { to, waiter, stage: Stage::Received }
     }
 }
@@ -192,7 +193,7 @@ struct Plan<'a> {
     shared_body: Option<Bytes>,
     pending: PendingProduce,
     /// The key under which the request will wait.
-    key: Key,
+    key: ProduceKey,
     terms: Terms,
     refusal: Option<ProduceError>,
     /// Whether the request's error takes precedence over an unknown partition.
@@ -221,8 +222,8 @@ fn topic_of<'a>(cx: &'a Context<'_>, view: &TopicView<'_>, version: i16) -> Opti
     }
 }
 
-/// The first [congested](crate::memory::congestion) topic that a Produce request names. `landed_body` is
-/// the request's body if that is not in its `frame`.
+/// The first [congested](crate::memory::congestion) topic that a Produce request names.
+/// `landed_body` is the request's body if that is not in its `frame`.
 #[cold]
 pub fn congested_topic(cx: &Context<'_>, frame: &[u8], landed_body: Option<&[u8]>) -> Option<Uuid> {
     let api = &ringlog_wire::api::produce::API;
@@ -239,7 +240,12 @@ fn count_refusal(cx: &mut Context<'_>, to: TopicPartition) {
 }
 
 /// What a batch of `bytes` has to wait for before the log in `slot` can take it.
-fn passing_obstacle(cx: &mut Context<'_>, slot: Key, stage: Stage, bytes: usize) -> Option<Wait> {
+fn passing_obstacle(
+    cx: &mut Context<'_>,
+    slot: LogKey,
+    stage: Stage,
+    bytes: usize,
+) -> Option<Wait> {
     // Each partition of a request may begin a chunk, however small its batch is.
     let has_memory = cx.make_room_for_records(bytes) || cx.core.pool().free_bytes() > 0;
     let hosted = cx.logs.get(slot)?;
@@ -353,12 +359,12 @@ fn admit_in_order(
 pub struct Produces {
     /// Finds the partitions whose records keep the shard busy.
     pub saturation: Saturation,
-    pending: Gathers<PendingProduce>,
+    pending: Gathers<ProduceKey, PendingProduce>,
     /// Verifications sent to transaction coordinators, with the records that wait for them.
-    verifications: Slab<PendingVerification>,
+    verifications: Slab<VerificationKey, PendingVerification>,
     /// Records of other shards that wait for memory, oldest first. They count in their senders'
     /// accounts, which bounds this queue and holds their producers back.
-    backlog: VecDeque<(usize, Forwarded)>,
+    backlog: VecDeque<(ShardId, Forwarded)>,
     /// Producers whose batches were refused while their log was not open or the disk was full.
     early: EarlyProducers,
     unknown: UnknownPartitions,
@@ -471,7 +477,13 @@ impl Produces {
     }
 
     /// Lets the request wait, or answers it when nothing is left to wait for.
-    fn park(&mut self, cx: &mut Context<'_>, pending: PendingProduce, key: Key, timeout: Duration) {
+    fn park(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: PendingProduce,
+        key: ProduceKey,
+        timeout: Duration,
+    ) {
         let waiting = pending.entries.iter().filter(|entry| !entry.done).count();
         if let (Acks::None, Producer::Client(ReplyTo { conn, sequence, .. })) =
             (pending.acks, pending.to)
@@ -675,7 +687,7 @@ impl Produces {
         &mut self,
         cx: &mut Context<'_>,
         Offer { to: of, waiter, stage }: Offer,
-        slot: Key,
+        slot: LogKey,
         terms: &mut Terms,
         records: Option<&[u8]>,
     ) -> Result<(), Setback> {
@@ -753,7 +765,7 @@ impl Produces {
     }
 
     /// Handles records that another shard has forwarded for partitions of this shard.
-    pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
+    pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: ShardId, forwarded: Forwarded) {
         self.backlog.push_back((from, forwarded));
         self.resume_backlog(cx);
     }
@@ -777,11 +789,11 @@ impl Produces {
         !self.backlog.is_empty() || self.queues.needs_polling()
     }
 
-    fn append_forwarded(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
+    fn append_forwarded(&mut self, cx: &mut Context<'_>, from: ShardId, forwarded: Forwarded) {
         let Forwarded { on_behalf, version, transactional_id, parts } = forwarded;
         let request = match on_behalf {
             ProduceFor::Request(request, _) => request,
-            ProduceFor::Nobody(_) => Key::default(),
+            ProduceFor::Nobody(_) => ProduceKey::default(),
         };
         let mut terms = Terms::new(on_behalf, version, transactional_id);
         let mut has_refused = false;
@@ -807,11 +819,12 @@ impl Produces {
     pub fn acknowledged(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
+        request: ProduceKey,
         waiter: Waiter,
         error: ErrorCode,
     ) {
-        let Waiter { shard, request, entry, base_offset, log_append_time, .. } = waiter;
+        let Waiter { shard, entry, base_offset, log_append_time, .. } = waiter;
         let log_start = cx.logs.get(slot).map_or(-1, |it| it.partition.log.log_start_offset());
         let result = if error.is_none() {
             Produced { entry, error, refusal: None, base_offset, log_append_time, log_start }
@@ -822,7 +835,13 @@ impl Produces {
     }
 
     /// Gives a partition's result to the request that waits on `shard`.
-    fn answer(&mut self, cx: &mut Context<'_>, shard: usize, request: Key, result: Produced) {
+    fn answer(
+        &mut self,
+        cx: &mut Context<'_>,
+        shard: ShardId,
+        request: ProduceKey,
+        result: Produced,
+    ) {
         if shard == cx.world.shard {
             self.produced(cx, request, result)
         } else {
@@ -832,7 +851,7 @@ impl Produces {
 
     /// Records the result for a partition of a waiting request, and sends the response once all
     /// partitions have one.
-    pub fn produced(&mut self, cx: &mut Context<'_>, request: Key, result: Produced) {
+    pub fn produced(&mut self, cx: &mut Context<'_>, request: ProduceKey, result: Produced) {
         let Some(pending) = self.pending.get_mut(request) else { return };
         let entry = &mut pending.entries[result.entry as usize];
         assert!(!entry.done, "a partition is acknowledged once");
@@ -847,14 +866,14 @@ impl Produces {
         }
     }
 
-    fn answer_produce(&mut self, cx: &mut Context<'_>, request: Key) {
+    fn answer_produce(&mut self, cx: &mut Context<'_>, request: ProduceKey) {
         let Some(pending) = self.pending.remove(request) else { return };
         reply(cx, &pending);
     }
 
     /// The log in `slot` has failed: the retries of its unacknowledged batches must not be
     /// overtaken.
-    pub fn log_failed(&mut self, cx: &Context<'_>, slot: Key) {
+    pub fn log_failed(&mut self, cx: &Context<'_>, slot: LogKey) {
         let Some(Hosted { of, partition, .. }) = cx.logs.get(slot) else { return };
         let producers = partition.log.producers();
         let now_ms = cx.core.steady_ms();

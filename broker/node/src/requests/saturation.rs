@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ringlog_dirs::blocking::partition_dir;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::ShardId;
 
 use crate::context::Context;
@@ -20,8 +20,8 @@ const TICKS_MIN: u32 = 5;
 const PARTITIONS_NAMED: usize = 3;
 
 /// Whether a shard has too little time left to take further partitions.
-pub fn is_saturated(cx: &Context<'_>, shard: usize) -> bool {
-    cx.core.busy_percent(ShardId(shard as u16)) >= SATURATED_PERCENT
+pub fn is_saturated(cx: &Context<'_>, shard: ShardId) -> bool {
+    cx.core.busy_percent(shard) >= SATURATED_PERCENT
 }
 
 /// The imbalance of one shard. It costs nothing while there is none.
@@ -29,21 +29,21 @@ pub fn is_saturated(cx: &Context<'_>, shard: usize) -> bool {
 pub struct Saturation {
     ticks: u32,
     /// The end offset of each log at the last tick.
-    ends: BTreeMap<Key, i64>,
+    ends: BTreeMap<LogKey, i64>,
     busiest: Vec<(String, i64)>,
 }
 
 impl Saturation {
     /// Once a second.
     pub fn tick(&mut self, cx: &Context<'_>) {
-        let is_idle = |shard| cx.core.busy_percent(ShardId(shard as u16)) < IDLE_PERCENT;
-        if !is_saturated(cx, cx.world.shard) || !(0..cx.core.shards()).any(is_idle) {
+        let is_idle = |shard| cx.core.busy_percent(shard) < IDLE_PERCENT;
+        if !is_saturated(cx, cx.world.shard) || !ShardId::all(cx.core.shards()).any(is_idle) {
             *self = Saturation::default();
             return;
         }
         let end = |slot| Some((slot, cx.logs.get(slot)?.partition.log.end_offset()));
         let before = std::mem::replace(&mut self.ends, cx.logs.keys().filter_map(end).collect());
-        let growth = |(slot, end): (&Key, &i64)| Some((*slot, end - before.get(slot)?));
+        let growth = |(slot, end): (&LogKey, &i64)| Some((*slot, end - before.get(slot)?));
         let mut grown: Vec<_> = self.ends.iter().filter_map(growth).filter(|it| it.1 > 0).collect();
         grown.sort_by_key(|(_, records)| Reverse(*records));
         let named = |(slot, records)| {

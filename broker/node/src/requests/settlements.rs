@@ -14,7 +14,7 @@ use ringlog_coordinators::{Answer, CoordinatorRequest, transaction_config, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
 use ringlog_partition::replica::{Acks, Advanced, Partition, Waiter, WaitsFor};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{LogKey, PartitionCallKey};
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_transactions::{QUESTIONS_MAX, Question};
@@ -34,7 +34,7 @@ const MENTION_MS: i64 = 600_000;
 /// An entry of a request that waits for a marker.
 #[derive(Clone, Copy)]
 pub struct MarkerCaller {
-    pub call_key: Key,
+    pub call_key: PartitionCallKey,
     pub entry: u32,
     /// Whether it asks for a commit.
     pub committed: bool,
@@ -51,7 +51,7 @@ impl MarkerCaller {
 pub fn append_marker(
     cx: &mut Context<'_>,
     coordinators: &mut Coordinators,
-    slot: Key,
+    slot: LogKey,
     marker: &Marker,
     version: i8,
     callers: &[MarkerCaller],
@@ -64,9 +64,8 @@ pub fn append_marker(
     let appended = partition.append_marker(now_ms, memory, marker, version, &mut advanced)?;
     for caller in callers {
         let waiter = Waiter {
-            what: WaitsFor::Marker,
+            what: WaitsFor::Marker(caller.call_key),
             shard: cx.world.shard,
-            request: caller.call_key,
             entry: caller.entry,
             base_offset: appended.base_offset,
             log_append_time: -1,
@@ -82,7 +81,7 @@ pub fn append_marker(
 }
 
 /// The partition in `slot`, if this shard leads it.
-pub fn led<'a>(cx: &'a Context<'_>, slot: Key) -> Option<&'a Partition<LogMemory>> {
+pub fn led<'a>(cx: &'a Context<'_>, slot: LogKey) -> Option<&'a Partition<LogMemory>> {
     let hosted = cx.logs.get(slot).filter(|it| !it.deleted)?;
     hosted.partition.is_leader().then_some(&hosted.partition)
 }
@@ -90,7 +89,7 @@ pub fn led<'a>(cx: &'a Context<'_>, slot: Key) -> Option<&'a Partition<LogMemory
 /// A producer in a log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Subject {
-    slot: Key,
+    slot: LogKey,
     producer_id: i64,
 }
 
@@ -103,7 +102,7 @@ struct Watched {
 
 impl Watched {
     /// The transaction's partition, unless the transaction or the leadership has ended.
-    fn partition<'a>(&self, cx: &'a Context<'_>, slot: Key) -> Option<&'a Partition<LogMemory>> {
+    fn partition<'a>(&self, cx: &'a Context<'_>, slot: LogKey) -> Option<&'a Partition<LogMemory>> {
         led(cx, slot).filter(|it| {
             it.leader_epoch == self.leader_epoch && self.case.entry(it.log.producers()).is_some()
         })
@@ -181,14 +180,14 @@ impl Settlements {
     }
 
     /// Asks about the transactions that a new leader has found in its log.
-    pub fn elected(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn elected(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         for subject in Vec::from_iter(open_in(cx, slot)) {
             self.hasten(cx, subject);
         }
     }
 
     /// Asks about a transaction that is in the way of its producer's later one.
-    pub fn superseded(&mut self, cx: &mut Context<'_>, slot: Key, producer_id: i64, epoch: i16) {
+    pub fn superseded(&mut self, cx: &mut Context<'_>, slot: LogKey, producer_id: i64, epoch: i16) {
         if led(cx, slot).is_some_and(|it| it.log.producers().is_open_before(producer_id, epoch))
             && let Some(watched) = self.hasten(cx, Subject { slot, producer_id })
         {
@@ -201,7 +200,7 @@ impl Settlements {
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        slot: LogKey,
         producer_id: i64,
         caller: MarkerCaller,
     ) -> Result<(), ErrorCode> {
@@ -311,7 +310,7 @@ impl Settlements {
     }
 
     /// Whether the producer has a hanging transaction in the log.
-    pub fn is_hanging(&self, cx: &Context<'_>, slot: Key, producer_id: i64) -> bool {
+    pub fn is_hanging(&self, cx: &Context<'_>, slot: LogKey, producer_id: i64) -> bool {
         let watched = self.watched.get(&Subject { slot, producer_id });
         watched.filter(|it| it.partition(cx, slot).is_some()).is_some_and(|it| {
             it.case.is_hanging(cx.core.steady_ms(), &transaction_config(&cx.shared.config.defaults))
@@ -336,7 +335,7 @@ impl Settlements {
     }
 }
 
-fn open_in<'a>(cx: &'a Context<'_>, slot: Key) -> impl Iterator<Item = Subject> + use<'a> {
+fn open_in<'a>(cx: &'a Context<'_>, slot: LogKey) -> impl Iterator<Item = Subject> + use<'a> {
     let open = led(cx, slot).into_iter().flat_map(|it| it.log.producers().open_transactions());
     open.map(move |(_, producer_id)| Subject { slot, producer_id })
 }

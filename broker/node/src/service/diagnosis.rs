@@ -6,6 +6,7 @@
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
+use ringlog_ids::ShardId;
 use ringlog_metrics::snapshot::{CACHE_TIME, SNAPSHOT_TIMEOUT};
 use ringlog_metrics::status::Findings;
 use ringlog_metrics::{Detail, Query, Snapshot};
@@ -27,7 +28,7 @@ impl Survey {
     fn begin(cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) -> Survey {
         let (to, answers) = channel();
         let own = cx.world.shard;
-        for shard in (0..cx.shared.config.shards).filter(|shard| *shard != own) {
+        for shard in ShardId::all(cx.shared.config.shards).filter(|shard| *shard != own) {
             let query = Query::Snapshot { detail: Detail::Health, to: to.clone() };
             cx.outbox.post_to_other(cx.core, shard, ShardMessage::Query(query));
         }

@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use ringlog_cluster::membership::handle::Notice;
 use ringlog_config::ListenerId;
+use ringlog_ids::DirIndex;
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_metrics::Query;
 use ringlog_partition::datadir::PartitionEnd;
@@ -41,7 +42,7 @@ pub struct Startup {
     /// The logs that the shard owns.
     pub logs: Vec<OpenedLog>,
     /// The shard's empty journals, each with its log directory.
-    pub journals: Vec<(usize, journal::Name, File)>,
+    pub journals: Vec<(DirIndex, journal::Name, File)>,
     /// The offsets in the checkpoint files. Only shard 0 gets them.
     pub ends: Vec<(TopicPartition, PartitionEnd)>,
 }
@@ -58,8 +59,8 @@ pub fn run_shards(
 ) -> Result<Handle<ShardMessage>, StartError> {
     let startups: Vec<_> = startups.into_iter().map(Mutex::new).collect();
     ringlog_shard::run(config, move |shard: ShardId| {
-        let startup = std::mem::take(&mut *startups[shard.index()].lock().expect("taken once"));
-        NodeShard::new(Arc::clone(&shared), shard.index(), Arc::clone(&image), startup)
+        let startup = std::mem::take(&mut *startups[shard].lock().expect("taken once"));
+        NodeShard::new(Arc::clone(&shared), shard, Arc::clone(&image), startup)
     })
 }
 
@@ -73,7 +74,7 @@ struct NodeShard {
 
 impl NodeShard {
     /// Builds the shard with the number `shard`.
-    fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>, startup: Startup) -> NodeShard {
+    fn new(shared: Arc<Shared>, shard: ShardId, image: Arc<Image>, startup: Startup) -> NodeShard {
         let coordinators = Coordinators::new(image.applied.offset);
         let dirs = shared.dirs.open.len();
         let disk = DiskParts::new(dirs);
@@ -121,7 +122,7 @@ impl Service for NodeShard {
             for log in logs {
                 parts.lifecycle.adopt(cx, log);
             }
-            if cx.world.shard == 0 {
+            if cx.world.shard == ShardId::FIRST {
                 parts.checkpoints.begin(cx, ends);
             }
             parts.deliver_events(cx);
@@ -199,7 +200,7 @@ impl Service for NodeShard {
 
     fn message(&mut self, core: &mut ShardCore, from: ShardId, message: ShardMessage) {
         self.run(core, |cx, clients, parts| match message {
-            ShardMessage::Part(message) => parts.message(cx, from.index(), message),
+            ShardMessage::Part(message) => parts.message(cx, from, message),
             ShardMessage::Completed(completion) => parts.completed(cx, *completion),
             ShardMessage::Cluster(notice) => apply_notice(cx, clients, parts, notice),
             ShardMessage::Query(query) => answer_query(cx, clients, parts, query),

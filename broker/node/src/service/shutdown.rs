@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ringlog_cluster::membership::handle::Notice;
-use ringlog_partition::slab::Key;
+use ringlog_ids::{DirIndex, ShardId};
+use ringlog_partition::slab::LogKey;
 
 use crate::clients::Clients;
 use crate::context::Context;
@@ -51,7 +52,7 @@ impl Shutdown {
         }
         if cx.shared.answering.fetch_sub(1, Ordering::AcqRel) == 1 {
             let shard = cx.world.shard;
-            for other in (0..cx.shared.config.shards).filter(|&it| it != shard) {
+            for other in ShardId::all(cx.shared.config.shards).filter(|&it| it != shard) {
                 cx.outbox.post_to_other(cx.core, other, ShardMessage::Cluster(Notice::Stop));
             }
         }
@@ -60,11 +61,12 @@ impl Shutdown {
     /// Once nothing is in flight, closes every log, records the result in the shared state, and
     /// stops the shard.
     pub fn try_to_finish(&mut self, cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
-        let busy = |slot: Key| {
+        let busy = |slot: LogKey| {
             let writes = |it: &Hosted| it.waits_to_write.contains(&true) || it.is_being_rescued;
             cx.logs.get(slot).is_some_and(|it| writes(it) || !it.partition.is_quiet())
         };
-        let is_settled = (0..cx.disk.dirs.len()).all(|dir| parts.lifecycle.is_settled(dir));
+        let is_settled =
+            DirIndex::all(cx.disk.dirs.len()).all(|dir| parts.lifecycle.is_settled(dir));
         let is_settled = is_settled && !parts.lifecycle.has_unclosed_logs();
         let idle = cx.logs.dirty().is_empty() && is_settled && !cx.logs.keys().any(busy);
         if parts.produces.is_empty() && !parts.lifecycle.is_switching() {
@@ -86,7 +88,7 @@ impl Shutdown {
         }
         self.is_done = true;
         let mut closed = parts.lifecycle.unopened_logs(cx);
-        for (dir, log_dir) in cx.shared.dirs.open.iter().enumerate() {
+        for (dir, log_dir) in DirIndex::enumerate(&cx.shared.dirs.open) {
             let slots: Vec<_> = cx.logs.keys().filter(|it| cx.logs.dir_of(*it) == dir).collect();
             let logs = slots.into_iter().filter_map(|slot| cx.logs.remove(slot)).collect();
             closed.extend(close_logs(log_dir, logs));

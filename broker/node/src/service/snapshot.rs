@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use ringlog_ids::ShardId;
 use ringlog_metadata::cluster::availability::Unavailable;
 use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_metrics::groups::GroupQuery;
@@ -12,7 +13,7 @@ use ringlog_metrics::snapshot::{Figures, HeldBack, MemoryUse, ReplicaCounts, Rep
 use ringlog_metrics::{
     Detail, DiskKindOf, PartitionFigures, Snapshot, TopicCounters, TopicFigures, Totals,
 };
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{fetch, produce};
@@ -53,7 +54,7 @@ pub fn snapshot(
         }
     }
     let unavailable = match cx.world.shard {
-        0 => Unavailable::find(cx.world.config_sources()),
+        ShardId::FIRST => Unavailable::find(cx.world.config_sources()),
         _ => Unavailable::default(),
     };
     let stalled = stalled_tiers(cx).map(|(why, dir)| (why.clone(), dir.display().to_string()));
@@ -69,10 +70,10 @@ pub fn snapshot(
         }
     };
     let own = cx.world.image.brokers.get(&cx.shared.config.node_id);
-    let is_first = cx.world.shard == 0;
+    let is_first = cx.world.shard == ShardId::FIRST;
     Snapshot {
         refusals: cx.world.audit.refusals(),
-        shard: cx.world.shard,
+        shard: cx.world.shard.index(),
         stopping: cx.world.stopping,
         is_fenced: own.is_none_or(|broker| broker.fenced),
         is_leaving: own.is_some_and(|broker| broker.in_controlled_shutdown),
@@ -115,7 +116,7 @@ pub fn totals(cx: &mut Context<'_>) -> Totals {
     let mut writes = counters.disk[DiskKindOf::Write as usize].latency.clone();
     writes.add(&counters.disk[DiskKindOf::Journal as usize].latency);
     Totals {
-        shard: cx.world.shard,
+        shard: cx.world.shard.index(),
         traffic: counters.traffic,
         latencies: [of_api(produce::API.key), of_api(fetch::API.key), writes],
         cpu: core.cpu,
@@ -178,7 +179,7 @@ fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
     sizes.collect()
 }
 
-fn is_failed(cx: &Context<'_>, slot: Key) -> bool {
+fn is_failed(cx: &Context<'_>, slot: LogKey) -> bool {
     cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_failed())
 }
 

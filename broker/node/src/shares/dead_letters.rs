@@ -11,7 +11,7 @@ use ringlog_api::forward;
 use ringlog_api::forward::Failure;
 use ringlog_coordinators::share::letters::{Letter, Letters};
 use ringlog_metadata::dead_letters::{self, Mailbox, Route};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::SharePartitionKey;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
@@ -41,7 +41,7 @@ struct Parcel {
 #[derive(Default)]
 pub struct Post {
     /// The batches under way, by the key of their share partition.
-    parcels: BTreeMap<Key, Parcel>,
+    parcels: BTreeMap<SharePartitionKey, Parcel>,
     /// The topics that the controller was asked for, each with the reason if it has refused.
     creations: BTreeMap<String, Creation>,
 }
@@ -152,7 +152,13 @@ impl Post {
     }
 
     /// A helper has built the batch of the share partition `sender`.
-    pub fn built(&mut self, cx: &mut Context<'_>, sender: Key, batch: Vec<u8>, offsets: Vec<i64>) {
+    pub fn built(
+        &mut self,
+        cx: &mut Context<'_>,
+        sender: SharePartitionKey,
+        batch: Vec<u8>,
+        offsets: Vec<i64>,
+    ) {
         let Some(parcel) = self.parcels.get_mut(&sender) else { return };
         parcel.offsets = offsets;
         let topic = parcel.mailbox.name.clone();
@@ -165,7 +171,7 @@ impl Post {
         &mut self,
         cx: &mut Context<'_>,
         partitions: &mut SharePartitions,
-        key: Key,
+        key: SharePartitionKey,
         error: ErrorCode,
     ) {
         let Some(Parcel { mailbox, offsets }) = self.parcels.remove(&key) else { return };
@@ -192,7 +198,7 @@ fn originals(
         return Ok(Some(Vec::new()));
     }
     let from = all[0].offset;
-    let Some(fetched) = hosted.read_log(cx, fetches, true, (from, READ_BYTES_MAX)) else {
+    let Some(fetched) = hosted.read_log(cx, fetches, true, from, READ_BYTES_MAX) else {
         return Ok(None);
     };
     match end_offset(fetched.slices.iter().map(|slice| &slice[..])).filter(|end| *end > from) {

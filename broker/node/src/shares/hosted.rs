@@ -11,9 +11,10 @@ use ringlog_coordinators::share::partition::{
     Acquired, Holder, LogBatch, Refusal, SharePartition, Tally, Turn,
 };
 use ringlog_coordinators::share::state::{ShareKey, StateRequest};
+use ringlog_ids::ShardId;
 use ringlog_metadata::group_config::ShareSettings;
 use ringlog_metadata::{Isolation, TopicPartition};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{LogKey, SharePartitionKey, ShareRequestKey};
 use ringlog_partition::topics::Place;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::panics::contain;
@@ -42,8 +43,8 @@ pub const BROKEN: Refusal =
 /// An entry of a request on some shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryId {
-    pub shard: usize,
-    pub request: Key,
+    pub shard: ShardId,
+    pub request: ShareRequestKey,
     pub entry: u32,
 }
 
@@ -115,10 +116,10 @@ pub enum Mail {
 /// One share partition.
 pub struct Hosted {
     /// The key under which the shard keeps it.
-    pub key: Key,
+    pub key: SharePartitionKey,
     pub name: ShareKey,
     /// The partition's log.
-    pub slot: Key,
+    pub slot: LogKey,
     pub leader_epoch: i32,
     /// The group's settings at the last request.
     pub settings: ShareSettings,
@@ -220,7 +221,7 @@ impl Hosted {
     }
 
     /// Takes a fetch out of the queue.
-    pub fn leave(&mut self, shard: usize, request: Key) {
+    pub fn leave(&mut self, shard: ShardId, request: ShareRequestKey) {
         if let Some(at) =
             self.queue.iter().position(|it| (it.shard, it.request) == (shard, request))
         {
@@ -278,8 +279,10 @@ impl Hosted {
     pub fn deliver(
         &mut self,
         cx: &mut Context<'_>,
-        (fetches, tally): (&mut Fetches, &mut Tally),
-        (holder, budget): (&Holder, &mut FetchBudget),
+        fetches: &mut Fetches,
+        tally: &mut Tally,
+        holder: &Holder,
+        budget: &mut FetchBudget,
         portion: &mut Portion,
     ) -> bool {
         let log_start = cx.logs.get(self.slot).map_or(0, |it| it.partition.earliest_offset());
@@ -297,7 +300,7 @@ impl Hosted {
                 break;
             }
             let bytes_max = (FIRST_READ_BYTES << reads).min(READ_BYTES_MAX);
-            let Some(mut fetched) = self.read(cx, fetches, budget, (from, bytes_max)) else {
+            let Some(mut fetched) = self.read(cx, fetches, budget, from, bytes_max) else {
                 continue;
             };
             if fetched.error == ErrorCode::OffsetOutOfRange {
@@ -338,10 +341,11 @@ impl Hosted {
         cx: &mut Context<'_>,
         fetches: &mut Fetches,
         budget: &mut FetchBudget,
-        range: (i64, usize),
+        from: i64,
+        bytes_max: usize,
     ) -> Option<Fetched> {
         let may_wait = budget.may_read_disk();
-        let fetched = self.read_log(cx, fetches, may_wait, range);
+        let fetched = self.read_log(cx, fetches, may_wait, from, bytes_max);
         budget.awaits_disk |= match &fetched {
             Some(fetched) => fetched.tiered == Tiered::Awaited && budget.is_slow,
             None => may_wait,
@@ -356,7 +360,8 @@ impl Hosted {
         cx: &mut Context<'_>,
         fetches: &mut Fetches,
         may_wait: bool,
-        (from, bytes_max): (i64, usize),
+        from: i64,
+        bytes_max: usize,
     ) -> Option<Fetched> {
         if let DiskRead::Done { offsets, fetched, is_used } = &mut self.disk_read
             && offsets.contains(&from)
@@ -368,10 +373,10 @@ impl Hosted {
             }
             return Some(fetched);
         }
-        let place = (self.of(), self.slot);
         let isolation = self.settings.isolation_level;
         let waiter = (may_wait && !matches!(self.disk_read, DiskRead::Open)).then_some(self.key);
-        let fetched = fetches.read_for_share(cx, waiter, place, (from, bytes_max), isolation);
+        let fetched =
+            fetches.read_for_share(cx, waiter, self.of(), self.slot, from, bytes_max, isolation);
         if fetched.is_none() && waiter.is_some() {
             self.disk_read = DiskRead::Open;
         }

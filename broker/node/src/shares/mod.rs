@@ -30,6 +30,7 @@ use std::time::Instant;
 use ringlog_api::fetch::Grant;
 use ringlog_api::share_fetch::ShareRequest;
 use ringlog_api::{Request, World};
+use ringlog_ids::ShardId;
 use ringlog_metadata::group_config::{ShareSettings, share_settings};
 use rustc_hash::FxHashMap;
 
@@ -88,22 +89,22 @@ impl Shares {
         &mut self,
         cx: &mut Context<'_>,
         fetches: &mut Fetches,
-        from: usize,
+        from: ShardId,
         message: ShareMessage,
     ) {
         match message {
             ShareMessage::Changes(session, changes) => {
                 let settings = self.settings_of(cx.world, &session.group);
-                for change in changes {
-                    self.partitions.change(cx, from, (&session, settings), change);
+                for (of, change) in changes {
+                    self.partitions.change(cx, from, &session, settings, of, change);
                 }
             }
             ShareMessage::Visit(visit) => {
                 let settings = self.settings_of(cx.world, &visit.session.group);
-                self.partitions.visit(cx, fetches, (from, settings), visit);
+                self.partitions.visit(cx, fetches, from, settings, visit);
             }
             ShareMessage::Leave { request, queues } => {
-                self.partitions.leave(cx, (from, request), &queues);
+                self.partitions.leave(cx, from, request, &queues);
             }
             ShareMessage::Acknowledged { request, entry, refusal } => {
                 self.requests.acknowledged(cx, request, entry, refusal);

@@ -14,10 +14,11 @@ use ringlog_api::partitions::{OffsetFound, OffsetLookup};
 use ringlog_coordinators::share::partition::{Refusal, SharePartition, Tally};
 use ringlog_coordinators::share::session::{Memory, Session};
 use ringlog_coordinators::share::state::{ShareKey, StateError, StateResult};
+use ringlog_ids::ShardId;
 use ringlog_metadata::group_config::{OffsetReset, ShareSettings};
 use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_metrics::shares::ShareFigures;
-use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::slab::{LogKey, SharePartitionKey, ShareRequestKey, Slab, next_key};
 use ringlog_partition::topics::Place;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
@@ -48,13 +49,13 @@ const NOT_LEADER: Refusal = (ErrorCode::NotLeaderOrFollower, "");
 /// The share partitions of one shard.
 #[derive(Default)]
 pub struct SharePartitions {
-    all: Slab<Hosted>,
+    all: Slab<SharePartitionKey, Hosted>,
     /// Their keys, by log and group.
-    by_log: FxHashMap<Key, BTreeMap<Arc<str>, Key>>,
+    by_log: FxHashMap<LogKey, BTreeMap<Arc<str>, SharePartitionKey>>,
     /// No lock runs out before this time on the steady clock, in milliseconds.
     expiry_ms: Option<i64>,
     /// The share partitions that wait for their turn to write dead letters.
-    with_letters: VecDeque<Key>,
+    with_letters: VecDeque<SharePartitionKey>,
     tally: Tally,
     state_errors: u64,
     /// Who holds the memory of these share partitions, and of this shard's share sessions.
@@ -62,7 +63,7 @@ pub struct SharePartitions {
 }
 
 /// The log of a partition that this shard leads.
-fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
+fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<LogKey, ErrorCode> {
     match cx.world.place(of) {
         Some(Place::Leader(slot)) if cx.logs.get(slot).is_some_and(|it| !it.deleted) => {
             let partition = &cx.logs.get(slot).expect("it was just found").partition;
@@ -94,7 +95,7 @@ fn for_client(code: ErrorCode) -> ErrorCode {
 }
 
 impl SharePartitions {
-    fn find(&self, slot: Key, group: &str) -> Option<Key> {
+    fn find(&self, slot: LogKey, group: &str) -> Option<SharePartitionKey> {
         self.by_log.get(&slot)?.get(group).copied()
     }
 
@@ -105,7 +106,7 @@ impl SharePartitions {
         Session { group, client, .. }: &Session,
         settings: ShareSettings,
         of: TopicPartition,
-    ) -> Result<Key, ErrorCode> {
+    ) -> Result<SharePartitionKey, ErrorCode> {
         let slot = slot_of(cx, of)?;
         if let Some(key) = self.find(slot, group) {
             return Ok(key);
@@ -115,7 +116,7 @@ impl SharePartitions {
             self.holders.refused(cx, client);
             return Err(ErrorCode::UnknownServerError);
         }
-        let key = Key::next_of(&mut self.all);
+        let key = next_key(&mut self.all);
         let mut hosted = Hosted {
             key,
             name: ShareKey { group: Arc::clone(group), topic: of.topic, partition: of.index },
@@ -140,7 +141,7 @@ impl SharePartitions {
     }
 
     /// Drops a share partition. Its unconfirmed acknowledgements fail with `refusal`.
-    fn remove(&mut self, cx: &mut Context<'_>, key: Key, refusal: Refusal) {
+    fn remove(&mut self, cx: &mut Context<'_>, key: SharePartitionKey, refusal: Refusal) {
         let Some(hosted) = self.all.remove(key) else { return };
         if let Some(groups) = self.by_log.get_mut(&hosted.slot) {
             groups.remove(&hosted.name.group);
@@ -157,7 +158,7 @@ impl SharePartitions {
     }
 
     /// Does what a change of a share partition may have made due.
-    pub fn settle(&mut self, cx: &mut Context<'_>, key: Key) {
+    pub fn settle(&mut self, cx: &mut Context<'_>, key: SharePartitionKey) {
         let Some(hosted) = self.all.get_mut(key) else { return };
         // An acknowledgement does not wait for the tick.
         if !hosted.is_stalled || !hosted.unconfirmed.is_empty() {
@@ -192,7 +193,7 @@ impl SharePartitions {
     pub fn letters_written(
         &mut self,
         cx: &mut Context<'_>,
-        key: Key,
+        key: SharePartitionKey,
         result: Result<Vec<i64>, String>,
     ) {
         self.tally.dead_lettered += result.as_ref().map_or(0, Vec::len) as u64;
@@ -221,9 +222,11 @@ impl SharePartitions {
     pub fn change(
         &mut self,
         cx: &mut Context<'_>,
-        from: usize,
-        (session, settings): (&Session, ShareSettings),
-        (of, change): (TopicPartition, Change),
+        from: ShardId,
+        session: &Session,
+        settings: ShareSettings,
+        of: TopicPartition,
+        change: Change,
     ) {
         let found = slot_of(cx, of).and_then(|slot| {
             self.find(slot, &session.group).ok_or(ErrorCode::UnknownTopicOrPartition)
@@ -267,7 +270,8 @@ impl SharePartitions {
         &mut self,
         cx: &mut Context<'_>,
         fetches: &mut Fetches,
-        (from, settings): (usize, ShareSettings),
+        from: ShardId,
+        settings: ShareSettings,
         mut visit: Visit,
     ) {
         let Visit { request, session, budget, portions } = &mut visit;
@@ -289,11 +293,10 @@ impl SharePartitions {
                         && hosted.queue.front().is_none_or(|first| *first == entry_id)
                     {
                         hosted.is_woken = false;
-                        let parts = (&mut *fetches, &mut self.tally);
-                        let who = &session.holder;
-                        changed.extend(
-                            hosted.deliver(cx, parts, (who, budget), portion).then_some(key),
-                        );
+                        let holder = &session.holder;
+                        if hosted.deliver(cx, fetches, &mut self.tally, holder, budget, portion) {
+                            changed.push(key);
+                        }
                     }
                     let is_loading = matches!(hosted.stage, Stage::Loading) && !hosted.is_stalled;
                     if is_loading && portion.is_first && budget.is_slow {
@@ -343,7 +346,13 @@ impl SharePartitions {
     }
 
     /// Takes a fetch, given by its shard and key, out of these queues.
-    pub fn leave(&mut self, cx: &mut Context<'_>, (shard, request): (usize, Key), queues: &[Key]) {
+    pub fn leave(
+        &mut self,
+        cx: &mut Context<'_>,
+        shard: ShardId,
+        request: ShareRequestKey,
+        queues: &[SharePartitionKey],
+    ) {
         for key in queues {
             if let Some(hosted) = self.all.get_mut(*key) {
                 hosted.leave(shard, request);
@@ -357,7 +366,7 @@ impl SharePartitions {
         &mut self,
         cx: &mut Context<'_>,
         offsets: &mut OffsetLookups,
-        key: Key,
+        key: SharePartitionKey,
         result: StateResult,
     ) {
         let Some(hosted) = self.all.get_mut(key) else { return };
@@ -395,7 +404,12 @@ impl SharePartitions {
     }
 
     /// The search for the first start offset of this share partition has ended.
-    pub fn start_found(&mut self, cx: &mut Context<'_>, key: Key, found: OffsetFound) {
+    pub fn start_found(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: SharePartitionKey,
+        found: OffsetFound,
+    ) {
         let Some(hosted) = self.all.get_mut(key) else { return };
         let Stage::Seeking { state_epoch, end } = hosted.stage else { return };
         hosted.stage = match found.error {
@@ -410,7 +424,13 @@ impl SharePartitions {
     }
 
     /// A read from the disk that began at offset `from` has ended.
-    pub fn read_done(&mut self, cx: &mut Context<'_>, key: Key, from: i64, fetched: Box<Fetched>) {
+    pub fn read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: SharePartitionKey,
+        from: i64,
+        fetched: Box<Fetched>,
+    ) {
         if let Some(hosted) = self.all.get_mut(key) {
             hosted.read_done(from, fetched);
             // After a read without batches, a fetch would only repeat it. The tick wakes that one.
@@ -424,14 +444,14 @@ impl SharePartitions {
     }
 
     /// The log in `slot` may have more to read.
-    pub fn log_changed(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn log_changed(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         for key in self.by_log.get(&slot).into_iter().flat_map(BTreeMap::values) {
             self.all.get_mut(*key).expect("the index is current").wake_first(cx);
         }
     }
 
     /// This broker no longer leads the log in `slot`.
-    pub fn resigned(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn resigned(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         for key in self.by_log.remove(&slot).unwrap_or_default().into_values() {
             self.remove(cx, key, NOT_LEADER);
         }
@@ -512,7 +532,11 @@ impl SharePartitions {
             partitions: self.all.len() as u64,
             in_flight: in_flight.fold(0, i64::saturating_add) as u64,
             state_errors: self.state_errors,
-            sessions: if cx.world.shard == 0 { cx.shared.share_sessions.count() as u64 } else { 0 },
+            sessions: if cx.world.shard == ShardId::FIRST {
+                cx.shared.share_sessions.count() as u64
+            } else {
+                0
+            },
         }
     }
 }

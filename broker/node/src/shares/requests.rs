@@ -13,11 +13,12 @@ use ringlog_api::share_fetch::{FetchBudget, ShareRequest, ShareResult};
 use ringlog_api::{ReplyTo, Request, share_fetch};
 use ringlog_coordinators::share::partition::{Acknowledgement, Refusal};
 use ringlog_coordinators::share::session::{Memory, Session, Update, Updated};
+use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::group_config::ShareSettings;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::gather::ByShard;
-use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::slab::{SharePartitionKey, ShareRequestKey, Slab, next_key};
 use ringlog_partition::tier::read_cache::EXPECTED_MS;
 use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
@@ -45,11 +46,11 @@ struct Entry {
     /// are the new partitions of the session, and all that a request with acknowledgements names.
     is_listed: bool,
     /// The shard that owns the partition.
-    shard: usize,
+    shard: ShardId,
     /// See [`Portion::sent_to`].
     sent_to: i64,
     /// See [`Portion::queue`].
-    queue: Option<Key>,
+    queue: Option<SharePartitionKey>,
     /// See [`Portion::awaits_backlog`].
     awaits_backlog: bool,
 }
@@ -87,9 +88,9 @@ struct Pending {
 /// The requests in progress on one shard.
 #[derive(Default)]
 pub struct ShareRequests {
-    pending: Slab<Pending>,
-    by_connection: FxHashMap<ConnId, Key>,
-    deadlines: BTreeSet<(Instant, Key)>,
+    pending: Slab<ShareRequestKey, Pending>,
+    by_connection: FxHashMap<ConnId, ShareRequestKey>,
+    deadlines: BTreeSet<(Instant, ShareRequestKey)>,
     /// The sessions that each connection has opened. They end with the connection.
     opened: FxHashMap<ConnId, Vec<Arc<Session>>>,
 }
@@ -119,12 +120,8 @@ impl ShareRequests {
         match self.advance_session(cx, holders, request, &parsed, settings) {
             Ok((session, updated)) => {
                 let is_last = parsed.epoch == SESSION_CLOSE;
-                let plan = Plan {
-                    key: Key::next_of(&mut self.pending),
-                    session: &session,
-                    updated,
-                    grant,
-                };
+                let plan =
+                    Plan { key: next_key(&mut self.pending), session: &session, updated, grant };
                 plan.carry_out(cx, request, parsed, &mut pending);
                 if pending.entries.len() > FEW_ENTRIES {
                     let memory = pending.memory.insert(holders.holding(cx, &session.client));
@@ -213,7 +210,7 @@ impl ShareRequests {
     }
 
     /// Sends the next visit, ends the fetch or answers the request, whichever is due.
-    fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
+    fn proceed(&mut self, cx: &mut Context<'_>, key: ShareRequestKey) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         let is_late = pending.deadline <= cx.core.now() || cx.world.stopping;
         if let Some(fetch) = &mut pending.fetch {
@@ -260,7 +257,7 @@ impl ShareRequests {
         cx.reply(to, reply);
     }
 
-    fn remove(&mut self, key: Key) -> Option<Pending> {
+    fn remove(&mut self, key: ShareRequestKey) -> Option<Pending> {
         let pending = self.pending.remove(key)?;
         self.deadlines.remove(&(pending.deadline, key));
         self.by_connection.remove(&pending.to.conn);
@@ -271,7 +268,7 @@ impl ShareRequests {
     pub fn acknowledged(
         &mut self,
         cx: &mut Context<'_>,
-        key: Key,
+        key: ShareRequestKey,
         entry: u32,
         refusal: Option<Refusal>,
     ) {
@@ -282,7 +279,7 @@ impl ShareRequests {
     }
 
     /// Takes the results of a visit to shard `from`.
-    pub fn visited(&mut self, cx: &mut Context<'_>, from: usize, visit: Visit) {
+    pub fn visited(&mut self, cx: &mut Context<'_>, from: ShardId, visit: Visit) {
         let Visit { request: key, budget, portions, .. } = visit;
         let Some(Pending { entries, fetch: Some(fetch), .. }) = self.pending.get_mut(key) else {
             return leave_queues(cx, key, portions.iter().map(|it| (from, it.queue)));
@@ -308,7 +305,7 @@ impl ShareRequests {
     }
 
     /// It is the fetch's turn at the partition of this entry.
-    pub fn wake(&mut self, cx: &mut Context<'_>, key: Key, entry: u32) {
+    pub fn wake(&mut self, cx: &mut Context<'_>, key: ShareRequestKey, entry: u32) {
         if let Some(Pending { fetch: Some(fetch), .. }) = self.pending.get_mut(key) {
             fetch.to_visit.push_front(entry);
             self.proceed(cx, key);
@@ -359,7 +356,7 @@ impl ShareRequests {
 
 /// What a request needs in order to make its entries.
 struct Plan<'a> {
-    key: Key,
+    key: ShareRequestKey,
     session: &'a Arc<Session>,
     updated: Updated,
     grant: Grant,
@@ -458,7 +455,12 @@ impl Fetch {
     }
 
     /// Visits the shard of the next entry, for all entries that are due there.
-    fn visit_next_shard(&mut self, cx: &mut Context<'_>, request: Key, entries: &[Entry]) {
+    fn visit_next_shard(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: ShareRequestKey,
+        entries: &[Entry],
+    ) {
         let shard = entries[self.to_visit[0] as usize].shard;
         let mut portions: Vec<Portion> = Vec::new();
         // An entry may have been woken twice.
@@ -496,8 +498,8 @@ impl Fetch {
 /// Takes a fetch out of the queues in which it waits. Each is given with its shard.
 fn leave_queues(
     cx: &mut Context<'_>,
-    request: Key,
-    queues: impl Iterator<Item = (usize, Option<Key>)>,
+    request: ShareRequestKey,
+    queues: impl Iterator<Item = (ShardId, Option<SharePartitionKey>)>,
 ) {
     let mut by_shard = ByShard::default();
     for (shard, queue) in queues {

@@ -8,17 +8,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlog_coordinators::group::OffsetsCursor;
+use ringlog_ids::ShardId;
 use ringlog_metadata::Image;
 use ringlog_metadata::internal_topics::CommittedOffsets;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metrics::status::BackupStatus;
-use ringlog_partition::slab::Key;
 use ringlog_partition::tier::backup;
 use ringlog_partition::tier::backup::{Backup, Draft, Head, Next, Stamp, Writer};
 use ringlog_partition::tier::settings::TierSettings;
 
 use crate::context::Context;
 use crate::coordinators::Coordinators;
+use crate::files::read::Incarnation;
 use crate::message::{BackupJob, Completion};
 
 /// What a backup holds.
@@ -26,7 +27,7 @@ use crate::message::{BackupJob, Completion};
 enum Subject {
     Metadata,
     /// The offsets of the coordinator with this slot and incarnation.
-    Offsets(Key, u64),
+    Offsets(Incarnation),
 }
 
 /// The backups of one shard.
@@ -48,10 +49,10 @@ impl Backups {
         }
         let now_ms = cx.core.steady_ms();
         let mut before = std::mem::take(&mut self.writers);
-        let metadata =
-            (cx.world.shard == 0).then(|| (Subject::Metadata, backup::METADATA_KEY.into()));
-        let offsets = coordinators.serving_groups().map(|(slot, incarnation, of)| {
-            (Subject::Offsets(slot, incarnation), backup::offsets_key(of.index))
+        let metadata = (cx.world.shard == ShardId::FIRST)
+            .then(|| (Subject::Metadata, backup::METADATA_KEY.into()));
+        let offsets = coordinators.serving_groups().map(|(incarnation, of)| {
+            (Subject::Offsets(incarnation), backup::offsets_key(of.index))
         });
         for (subject, key) in metadata.into_iter().chain(offsets) {
             let writer = before.remove(&subject).unwrap_or_else(|| Writer::new(key, now_ms));
@@ -80,7 +81,7 @@ impl Backups {
             failures: self.failures,
             problem,
         };
-        cx.shared.status.lock().backups.insert(cx.world.shard, status);
+        cx.shared.status.lock().backups.insert(cx.world.shard.index(), status);
     }
 
     /// Begins the round that has been due for the longest time, unless one is under way.
@@ -116,7 +117,7 @@ impl Backups {
             BackupJob::Sealed(sealed) => writer.sealed(*sealed),
             BackupJob::TooLarge => writer.too_large(cx.core.steady_ms()),
             BackupJob::Paged { draft, body, after } => {
-                return self.encode(cx, coordinators, (draft, body), Some(after));
+                return self.encode(cx, coordinators, draft, body, Some(after));
             }
         };
         self.failures += u64::from(matches!(next, Next::Done) && writer.has_failed());
@@ -128,7 +129,7 @@ impl Backups {
             Next::Ask(request) => {
                 cx.ask_bucket(request, |answer| Completion::Backup(BackupJob::Answered(answer)))
             }
-            Next::Encode(draft) => self.encode(cx, coordinators, (draft, Vec::new()), None),
+            Next::Encode(draft) => self.encode(cx, coordinators, draft, Vec::new(), None),
             Next::Done => {
                 self.round = None;
                 self.begin_round(cx, coordinators);
@@ -141,12 +142,13 @@ impl Backups {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &Coordinators,
-        (draft, mut body): (Box<Draft>, Vec<u8>),
+        draft: Box<Draft>,
+        mut body: Vec<u8>,
         after: Option<OffsetsCursor>,
     ) {
         let (subject, image) = self.round.clone().expect("a round is under way");
         let seal = |draft: Draft, body| BackupJob::Sealed(Box::new(draft.seal(body)));
-        let Subject::Offsets(slot, incarnation) = subject else {
+        let Subject::Offsets(incarnation) = subject else {
             let ConfigSources { statics, node_id, .. } = cx.world.config_sources();
             let statics = statics.clone();
             let holds = Arc::clone(&cx.world.holds);
@@ -156,8 +158,7 @@ impl Backups {
                 Completion::Backup(seal(*draft, Backup::body_of_metadata(&image)))
             });
         };
-        let Some((page, next)) =
-            coordinators.page_of_offsets(cx, (slot, incarnation), after.as_ref())
+        let Some((page, next)) = coordinators.page_of_offsets(cx, incarnation, after.as_ref())
         else {
             self.round = None;
             return;
@@ -182,11 +183,11 @@ fn head_of(
 ) -> Option<Head> {
     let image = &cx.world.image;
     let wall_ms = cx.core.wall_ms();
-    let Subject::Offsets(slot, incarnation) = subject else {
+    let Subject::Offsets(incarnation) = subject else {
         return Some(Head::of_metadata(image, generation, wall_ms));
     };
-    let is_live = coordinators.incarnation_of(slot) == Some(incarnation);
-    let partition = &cx.logs.get(slot).filter(|_| is_live)?.partition;
+    let is_live = coordinators.is_running(incarnation);
+    let partition = &cx.logs.get(incarnation.slot).filter(|_| is_live)?.partition;
     let stamp =
         Stamp { generation, epoch: partition.leader_epoch, offset: partition.log.end_offset() };
     Some(Head::of_offsets(&image.cluster_id, partition.topic.id, stamp, wall_ms))

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::read_cache::{Cache, Fault, Miss, Source};
 use ringlog_shard::buf::Slice;
 use ringlog_storage::OpenBatch;
@@ -45,7 +45,7 @@ pub enum Step {
 /// Runs `read` on the cache, for the replica in `slot`.
 fn with_source<T>(
     cx: &mut Context<'_>,
-    slot: Key,
+    slot: LogKey,
     read: impl FnOnce(&mut Cache<Slice>, &Source<'_>) -> Result<T, Miss>,
 ) -> Result<T, Blocked> {
     let hosted = cx.logs.get_mut(slot).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
@@ -74,7 +74,7 @@ fn with_source<T>(
 /// The first batch is not in the cache.
 pub fn read(
     cx: &mut Context<'_>,
-    slot: Key,
+    slot: LogKey,
     offsets: Range<i64>,
     bytes_max: usize,
     min_one: bool,
@@ -104,7 +104,7 @@ pub fn read(
 ///
 /// # Errors
 /// Something is not in the cache.
-pub fn search(cx: &mut Context<'_>, slot: Key, target: i64, from: i64) -> Result<Step, Blocked> {
+pub fn search(cx: &mut Context<'_>, slot: LogKey, target: i64, from: i64) -> Result<Step, Blocked> {
     let hosted = cx.logs.get(slot).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
     let partition = &hosted.partition;
     let log = &hosted.partition.log;
@@ -137,7 +137,7 @@ pub fn search(cx: &mut Context<'_>, slot: Key, target: i64, from: i64) -> Result
 }
 
 /// The last offset that was uploaded, or else the first offset that waits for its upload.
-fn upload_offset(cx: &Context<'_>, slot: Key, wants_last: bool) -> Result<Option<i64>, Blocked> {
+fn upload_offset(cx: &Context<'_>, slot: LogKey, wants_last: bool) -> Result<Option<i64>, Blocked> {
     let partition = cx.logs.get(slot).map(|hosted| &hosted.partition);
     let Some((partition, tier)) = partition.and_then(|it| Some((it, it.tier.as_deref()?))) else {
         return Ok(None);

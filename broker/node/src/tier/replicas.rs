@@ -9,7 +9,7 @@ use std::path::Path;
 
 use ringlog_config::random_uuid;
 use ringlog_partition::replica::Advanced;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::bucket::{Answer, BucketError, Request};
 use ringlog_partition::tier::replica::{
     Problem, Purpose, Reconciliation, Ticket, Tier, TierContext,
@@ -42,18 +42,18 @@ const REMINDER_MS: i64 = 60_000;
 #[derive(Default)]
 struct RequestQueue {
     in_flight: usize,
-    waiting: VecDeque<(Key, Ticket, Request)>,
+    waiting: VecDeque<(LogKey, Ticket, Request)>,
 }
 
 /// The tiered replicas of one shard.
 #[derive(Default)]
 pub struct TieredReplicas {
     /// The replicas that wait to be polled.
-    due: VecDeque<Key>,
+    due: VecDeque<LogKey>,
     /// The leaders that upload a segment, in the order in which they began.
-    uploading: VecDeque<Key>,
+    uploading: VecDeque<LogKey>,
     /// When each best-effort reconciliation began, in steady milliseconds.
-    best_effort: BTreeMap<Key, i64>,
+    best_effort: BTreeMap<LogKey, i64>,
     /// When the bucket last answered one of those leaders. The others may only be queued behind it.
     last_answer_ms: i64,
     /// How many requests the bucket had answered at the last tick, until its owner is known.
@@ -88,7 +88,7 @@ pub fn damaged_objects(cx: &Context<'_>) -> Vec<String> {
     cx.downloads.damaged().map(String::from).chain(missing).collect()
 }
 
-fn tier_in<'a>(cx: &'a mut Context<'_>, slot: Key) -> Option<&'a mut Tier> {
+fn tier_in<'a>(cx: &'a mut Context<'_>, slot: LogKey) -> Option<&'a mut Tier> {
     cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted)?.partition.tier.as_deref_mut()
 }
 
@@ -113,7 +113,7 @@ impl TieredReplicas {
         }
         if self.due.is_empty() {
             let is_tiered =
-                |slot: &Key| cx.logs.get(*slot).is_some_and(|it| it.partition.tier.is_some());
+                |slot: &LogKey| cx.logs.get(*slot).is_some_and(|it| it.partition.tier.is_some());
             self.due = cx.logs.keys().filter(is_tiered).collect();
         }
         let now_ms = cx.core.steady_ms();
@@ -160,7 +160,7 @@ impl TieredReplicas {
     }
 
     /// A replica has got a role in the metadata. Clients may be waiting for its claim.
-    pub fn role_applied(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn role_applied(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let now_ms = cx.core.steady_ms();
         let Some(tier) = tier_in(cx, slot).filter(|tier| tier.is_new()) else { return };
         match tier.reconciliation() {
@@ -198,7 +198,7 @@ impl TieredReplicas {
         &mut self,
         cx: &mut Context<'_>,
         context: &TierContext,
-        slot: Key,
+        slot: LogKey,
         answer: Option<(Ticket, Answer)>,
     ) {
         let Some(tier) = tier_in(cx, slot) else { return };
@@ -216,8 +216,8 @@ impl TieredReplicas {
             cx.emit(Event::Advanced(slot, advanced));
             cx.logs.touch(slot);
         }
-        for request in requests {
-            self.send(cx, slot, request, 0);
+        for (ticket, request) in requests {
+            self.send(cx, slot, ticket, request, 0);
         }
         let Some(tier) = tier_in(cx, slot) else { return };
         if tier.is_uploading() && !was_uploading && !self.uploading.contains(&slot) {
@@ -240,11 +240,11 @@ impl TieredReplicas {
     fn send(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
-        asked: (Ticket, Request),
+        slot: LogKey,
+        ticket: Ticket,
+        request: Request,
         part_bytes: usize,
     ) {
-        let (ticket, request) = asked;
         match self.queue_for(ticket) {
             None => self.requests += 1,
             Some(queue) if queue.in_flight < BACKGROUND_REQUESTS_MAX => queue.in_flight += 1,
@@ -272,7 +272,7 @@ impl TieredReplicas {
         // A broker that has lost the bucket to a restore never gets it back.
         let may_send = cx.shared.tier.generation().is_some() && !cx.world.stopping;
         if may_send && let Some((slot, ticket, request)) = queue.waiting.pop_front() {
-            self.send(cx, slot, (ticket, request), 0);
+            self.send(cx, slot, ticket, request, 0);
         }
     }
 
@@ -315,7 +315,7 @@ impl TieredReplicas {
     }
 
     /// A request or a read of the replica in `slot` has ended. The replica may be gone.
-    pub fn job_done(&mut self, cx: &mut Context<'_>, slot: Key, job: TierJob) {
+    pub fn job_done(&mut self, cx: &mut Context<'_>, slot: LogKey, job: TierJob) {
         match &job {
             TierJob::Answered { ticket, part_bytes, answer } => {
                 self.end_request(cx, *ticket);
@@ -357,14 +357,14 @@ impl TieredReplicas {
         let Some(tier) = tier_in(cx, slot) else { return };
         for request in tier.stepped(&context, ticket, upload, piece) {
             self.parts += usize::from(part_bytes > 0);
-            self.send(cx, slot, (ticket, request), part_bytes);
+            self.send(cx, slot, ticket, request, part_bytes);
         }
     }
 }
 
 /// Lets the leader in `slot` serve. If it lacks the memory for its markers, the next poll tries
 /// again.
-fn finish_reconciliation(cx: &mut Context<'_>, slot: Key) {
+fn finish_reconciliation(cx: &mut Context<'_>, slot: LogKey) {
     cx.make_room_for_records(0);
     let now_ms = cx.core.wall_ms();
     let Some(hosted) = cx.logs.get_mut(slot) else { return };

@@ -4,6 +4,7 @@
 use std::iter;
 
 use ringlog_config::random_uuid;
+use ringlog_ids::ShardId;
 use ringlog_metadata::Delta;
 use ringlog_metrics::status::BucketStatus;
 use ringlog_partition::tier::janitor::Janitor;
@@ -30,7 +31,7 @@ fn view<'a>(cx: &'a Context<'_>) -> BrokerView<'a> {
 impl BucketUpkeep {
     /// Sends the requests that are due: at the start, once a second, and after each answer.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
-        if cx.world.shard != 0 || !cx.shared.config.has_bucket() || cx.world.stopping {
+        if cx.world.shard != ShardId::FIRST || !cx.shared.config.has_bucket() || cx.world.stopping {
             return;
         }
         let view = view(cx);

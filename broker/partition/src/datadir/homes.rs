@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
 
 /// The most directories that are remembered for replicas that are not here. Clients choose the
@@ -23,11 +24,11 @@ pub struct Extent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Home {
     /// The directory that has the log.
-    pub dir: usize,
+    pub dir: DirIndex,
     /// The shard that owns the log.
-    pub shard: usize,
+    pub shard: ShardId,
     /// The directory in which the operator wants the log. Usually it is `dir`.
-    pub wanted: usize,
+    pub wanted: DirIndex,
     /// The copy that is being made.
     pub future: Option<Future>,
     /// What the log had when it was last closed, for example for its move.
@@ -38,7 +39,7 @@ pub struct Home {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Future {
     /// The directory that gets the copy.
-    pub dir: usize,
+    pub dir: DirIndex,
     /// The bytes that were copied.
     pub bytes: u64,
     /// The offset up to which the log is copied.
@@ -48,7 +49,7 @@ pub struct Future {
 impl Home {
     /// Whether the checkpoint files of a directory need the replica's offsets. During a move, both
     /// directories do, because either may have the log after a crash.
-    pub fn concerns(&self, dir: usize) -> bool {
+    pub fn concerns(&self, dir: DirIndex) -> bool {
         self.dir == dir || self.future.is_some_and(|future| future.dir == dir)
     }
 }
@@ -61,7 +62,7 @@ pub struct Homes {
     counts: Vec<Vec<usize>>,
     /// The directories that were asked for before their replicas came to this broker, by topic
     /// name and index. The topic need not exist yet.
-    preferred: BTreeMap<(String, i32), usize>,
+    preferred: BTreeMap<(String, i32), DirIndex>,
     /// Counts the changes of [`Home::wanted`], so that a shard need not look for moves otherwise.
     pub requests: u64,
 }
@@ -84,12 +85,12 @@ impl Homes {
     }
 
     /// The number of logs in a directory.
-    pub fn count(&self, dir: usize) -> usize {
+    pub fn count(&self, dir: DirIndex) -> usize {
         self.counts[dir].iter().sum()
     }
 
     /// Records a replica that has no entry.
-    pub fn insert(&mut self, of: TopicPartition, dir: usize, shard: usize) {
+    pub fn insert(&mut self, of: TopicPartition, dir: DirIndex, shard: ShardId) {
         self.counts[dir][shard] += 1;
         let home = Home { dir, shard, wanted: dir, future: None, closed: Extent::default() };
         let earlier = self.homes.insert(of, home);
@@ -103,13 +104,13 @@ impl Homes {
         &mut self,
         of: TopicPartition,
         topic: &str,
-        shard: usize,
-        candidates: &[usize],
-    ) -> Option<usize> {
+        shard: ShardId,
+        candidates: &[DirIndex],
+    ) -> Option<DirIndex> {
         let name = (topic.to_string(), of.index);
         let preferred = self.preferred.get(&name).copied();
         let rank =
-            |&dir: &usize| (preferred != Some(dir), self.count(dir), self.counts[dir][shard]);
+            |&dir: &DirIndex| (preferred != Some(dir), self.count(dir), self.counts[dir][shard]);
         let dir = candidates.iter().copied().min_by_key(rank)?;
         self.preferred.remove(&name);
         self.insert(of, dir, shard);
@@ -124,7 +125,7 @@ impl Homes {
     }
 
     /// Asks for a replica that is not here yet to be created in `dir`.
-    pub fn prefer(&mut self, topic: &str, index: i32, dir: usize) {
+    pub fn prefer(&mut self, topic: &str, index: i32, dir: DirIndex) {
         if self.preferred.len() >= PREFERRED_MAX {
             self.preferred.pop_first();
         }
@@ -132,7 +133,7 @@ impl Homes {
     }
 
     /// Asks for a replica to be in `dir`. Naming its present directory cancels a move.
-    pub fn request(&mut self, of: TopicPartition, dir: usize) {
+    pub fn request(&mut self, of: TopicPartition, dir: DirIndex) {
         if let Some(home) = self.homes.get_mut(&of) {
             home.wanted = dir;
             self.requests += 1;
@@ -154,7 +155,7 @@ impl Homes {
     }
 
     /// A replica's copy in `dir` has become its log.
-    pub fn moved(&mut self, of: TopicPartition, dir: usize) {
+    pub fn moved(&mut self, of: TopicPartition, dir: DirIndex) {
         if let Some(Home { shard, wanted, closed, .. }) = self.remove(of) {
             self.insert(of, dir, shard);
             self.set_closed(of, closed);
@@ -177,7 +178,7 @@ mod tests {
     fn every_shard_uses_every_directory() {
         let mut homes = Homes::new(2, 2);
         for index in 0..40 {
-            homes.choose(partition(index), "t", index as usize % 2, &[0, 1]);
+            homes.choose(partition(index), "t", ShardId(index as u16 % 2), &[0, 1].map(DirIndex));
         }
         assert_eq!(homes.counts, [[10, 10], [10, 10]]);
     }
@@ -186,11 +187,20 @@ mod tests {
     fn a_directory_that_was_asked_for_is_chosen_only_if_it_is_a_candidate() {
         let mut homes = Homes::new(3, 1);
         for index in 0..3 {
-            homes.prefer("t", index, 2);
+            homes.prefer("t", index, DirIndex(2));
         }
-        assert_eq!(homes.choose(partition(0), "t", 0, &[0, 1, 2]), Some(2));
-        assert_eq!(homes.choose(partition(1), "t", 0, &[]), None);
-        assert_eq!(homes.choose(partition(1), "t", 0, &[0, 1, 2]), Some(2));
-        assert_eq!(homes.choose(partition(2), "t", 0, &[1]), Some(1));
+        assert_eq!(
+            homes.choose(partition(0), "t", ShardId::FIRST, &[0, 1, 2].map(DirIndex)),
+            Some(DirIndex(2))
+        );
+        assert_eq!(homes.choose(partition(1), "t", ShardId::FIRST, &[]), None);
+        assert_eq!(
+            homes.choose(partition(1), "t", ShardId::FIRST, &[0, 1, 2].map(DirIndex)),
+            Some(DirIndex(2))
+        );
+        assert_eq!(
+            homes.choose(partition(2), "t", ShardId::FIRST, &[1].map(DirIndex)),
+            Some(DirIndex(1))
+        );
     }
 }

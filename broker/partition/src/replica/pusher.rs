@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 
+use ringlog_ids::ShardId;
 use ringlog_metadata::{BrokerImage, TopicPartition};
 use ringlog_storage::Memory;
 use ringlog_wire::ErrorCode;
@@ -18,13 +19,13 @@ use ringlog_wire::batch::Run;
 use ringlog_wire::link::{Action, Entry, Push, StreamId, Terms};
 
 use super::{FetchPosition, FollowerFetch, Partition};
-use crate::slab::Key;
+use crate::slab::LogKey;
 
 /// Identifies a link within a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkId {
     /// The shard that has the connection.
-    pub shard: usize,
+    pub shard: ShardId,
     /// The connection's number on that shard.
     pub conn: u64,
 }
@@ -43,7 +44,7 @@ struct Unconfirmed {
 struct Stream {
     id: StreamId,
     /// The key of the log that the stream reads. A reopened log has another key.
-    slot: Key,
+    slot: LogKey,
     leader_epoch: i32,
     /// The offset of the next push.
     next: i64,
@@ -185,7 +186,7 @@ impl Pusher {
         &mut self,
         now_ms: i64,
         (link, Entry { stream: id, action }): (LinkId, Entry),
-        replica: Result<(Key, &mut Partition<M>), ErrorCode>,
+        replica: Result<(LogKey, &mut Partition<M>), ErrorCode>,
         broker: Option<&BrokerImage>,
     ) -> Option<Push> {
         let key = (id.into(), link);
@@ -239,7 +240,7 @@ impl Pusher {
     fn start(
         &mut self,
         link: LinkId,
-        (id, slot): (StreamId, Key),
+        (id, slot): (StreamId, LogKey),
         position: FetchPosition,
         (is_in_sync, is_single): (bool, bool),
     ) {
@@ -327,7 +328,7 @@ impl Pusher {
     }
 
     /// The next stream for [`Pusher::step`], with the key of its log and its follower's node id.
-    pub fn next_turn(&mut self) -> Option<(LinkId, StreamId, Key, i32)> {
+    pub fn next_turn(&mut self) -> Option<(LinkId, StreamId, LogKey, i32)> {
         while let Some(&link_id) = self.ready.first() {
             let link = self.links.get_mut(&link_id).expect("a closed link is not ready");
             let bytes_max = link.terms.window_bytes;

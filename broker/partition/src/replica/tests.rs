@@ -86,9 +86,8 @@ impl Bench {
 
 fn waiter(entry: u32) -> Waiter {
     Waiter {
-        what: WaitsFor::Produce,
-        shard: 0,
-        request: Key::from_u64(1),
+        what: WaitsFor::Produce(ProduceKey::default()),
+        shard: ShardId(0),
         entry,
         base_offset: 0,
         log_append_time: -1,
@@ -96,7 +95,7 @@ fn waiter(entry: u32) -> Waiter {
 }
 
 fn watcher(request: u64) -> Watcher {
-    Watcher { shard: 0, request: Key::from_u64(request) }
+    Watcher { shard: ShardId(0), request: FetchKey::from_u64(request) }
 }
 
 /// A transactional batch with one record from producer 9.
@@ -324,8 +323,8 @@ fn a_watcher_is_woken_once_and_may_leave() {
 fn a_closed_session_does_not_replace_the_watcher_of_its_successor() {
     let mut bench = Bench::new(Durability::Written);
     let watcher = |generation: u64| {
-        let session = Key::from_u64(generation << 33 | 5);
-        SessionWatcher { shard: 0, session, place: 0 }
+        let session = SessionKey::from_u64(generation << 33 | 5);
+        SessionWatcher { shard: ShardId(0), session, place: 0 }
     };
     for generation in [1, 3, 2] {
         bench.partition.watch_session(watcher(generation));

@@ -17,7 +17,7 @@ use ringlog_storage::transaction::Marker;
 use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::error::ErrorCode;
 
-use crate::slab::Key;
+use crate::slab::VerificationKey;
 
 /// The most pending or rejected verifications that one partition remembers.
 pub const VERIFICATIONS_MAX: usize = 10_000;
@@ -48,7 +48,7 @@ struct Verification {
     /// The lowest sequence number seen. If that batch is retried, no later batch may overtake it.
     sequence_min: i32,
     /// The request in flight to the coordinator.
-    in_flight: Option<Key>,
+    in_flight: Option<VerificationKey>,
 }
 
 /// The verifications of one partition.
@@ -125,7 +125,7 @@ impl Verifications {
     }
 
     /// The request in flight for this producer and epoch, under the claim of `guard`.
-    pub fn in_flight(&self, (id, epoch): (i64, i16), guard: Guard) -> Option<Key> {
+    pub fn in_flight(&self, (id, epoch): (i64, i16), guard: Guard) -> Option<VerificationKey> {
         self.by_producer.get(&(id, guard.claim)).filter(|known| known.epoch == epoch)?.in_flight
     }
 
@@ -136,7 +136,12 @@ impl Verifications {
 
     /// Records the request in flight; `None` once it is answered. A fenced epoch shares the guard,
     /// but its request must not replace that of the current epoch.
-    pub fn set_in_flight(&mut self, (id, epoch): (i64, i16), guard: Guard, in_flight: Option<Key>) {
+    pub fn set_in_flight(
+        &mut self,
+        (id, epoch): (i64, i16),
+        guard: Guard,
+        in_flight: Option<VerificationKey>,
+    ) {
         if let Some(known) = self.by_producer.get_mut(&(id, guard.claim))
             && (known.guard, known.epoch) == (guard, epoch)
         {
@@ -242,7 +247,7 @@ mod tests {
     fn a_new_epoch_begins_its_sequences_anew_and_asks_anew() {
         let mut table = Verifications::default();
         let guard = table.begin(&header(1, 0, 7), OWN).expect("room");
-        let key = Key::from_u64(3);
+        let key = VerificationKey::from_u64(3);
         table.set_in_flight((1, 0), guard, Some(key));
         assert_eq!(
             (table.in_flight((1, 0), guard), table.in_flight((1, 1), guard)),
@@ -256,14 +261,14 @@ mod tests {
         // Who is fenced asks too, and hears something else.
         table.set_in_flight((1, 1), guard, Some(key));
         table.begin(&header(1, 0, 6), OWN);
-        table.set_in_flight((1, 0), guard, Some(Key::from_u64(4)));
+        table.set_in_flight((1, 0), guard, Some(VerificationKey::from_u64(4)));
         assert_eq!(table.in_flight((1, 1), guard), Some(key));
     }
 
     #[test]
     fn a_request_under_another_id_does_not_disturb_a_verification() {
         let mut table = Verifications::default();
-        let key = Some(Key::from_u64(3));
+        let key = Some(VerificationKey::from_u64(3));
         let guard = table.begin(&header(1, 0, 7), OWN).expect("room");
         table.set_in_flight((1, 0), guard, key);
         for epoch in [0, 9] {
@@ -279,7 +284,7 @@ mod tests {
     #[test]
     fn there_are_at_most_so_many() {
         let mut table = Verifications::default();
-        let key = Some(Key::from_u64(1));
+        let key = Some(VerificationKey::from_u64(1));
         for id in 0..VERIFICATIONS_MAX as i64 {
             let guard = table.begin(&header(id, 0, 0), OWN).expect("room");
             table.set_in_flight((id, 0), guard, key.filter(|_| id != 9));

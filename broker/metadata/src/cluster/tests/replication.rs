@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_ids::DirIndex;
 use ringlog_wire::records::{ConfigRecord, PartitionRecord, TopicRecord};
 
 use super::*;
@@ -47,7 +48,7 @@ fn a_replaced_disk_and_a_lasting_failure_are_reported() {
     directories.watch(FIRST);
     let mut reported = |now_ms, image: &Image, is_offline| {
         directories
-            .missing(now_ms, sources_of(image), |_| is_offline, |_| Some(0))
+            .missing(now_ms, sources_of(image), |_| is_offline, |_| Some(DirIndex::FIRST))
             .first()
             .map(|it| it.id)
     };
@@ -66,7 +67,7 @@ fn a_failed_follower_is_reported_while_it_is_in_sync() {
     directories.watch(FIRST);
     let mut reported = |now_ms, image: &Image, is_offline| {
         directories
-            .missing(now_ms, sources_of(image), |_| is_offline, |_| Some(0))
+            .missing(now_ms, sources_of(image), |_| is_offline, |_| Some(DirIndex::FIRST))
             .first()
             .map(|it| it.id)
     };
@@ -98,7 +99,7 @@ fn a_tiered_replica_is_reported_at_once_if_another_one_is_eligible() {
         directories.watch(FIRST);
         assert_eq!(
             directories
-                .missing(0, sources_of(&image), |_| true, |_| Some(0))
+                .missing(0, sources_of(&image), |_| true, |_| Some(DirIndex::FIRST))
                 .first()
                 .map(|it| it.id),
             expected

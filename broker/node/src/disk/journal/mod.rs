@@ -14,8 +14,9 @@ use std::io;
 use std::time::Instant;
 
 use ringlog_dirs::log_dirs::LogDir;
+use ringlog_ids::DirIndex;
 use ringlog_metrics::DiskKindOf;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
 use ringlog_storage::journal::{Kind, Name};
 
@@ -41,7 +42,7 @@ impl Journals {
     }
 
     /// Begins to use an empty journal.
-    pub fn open(&mut self, cx: &Context<'_>, dir: usize, name: Name, file: File) {
+    pub fn open(&mut self, cx: &Context<'_>, dir: DirIndex, name: Name, file: File) {
         self.0[dir][name.kind as usize] = Some(Journal::new(&cx.shared.dirs, dir, name, file));
     }
 
@@ -58,7 +59,7 @@ impl Journals {
     pub fn begin_commit(&mut self, cx: &mut Context<'_>) {
         let is_short = std::mem::take(&mut cx.disk.is_short_of_memory)
             || cx.logs.held_bytes > cx.core.pool().budget_bytes() as u64 / 2;
-        for (dir, journals) in self.0.iter_mut().enumerate() {
+        for (dir, journals) in DirIndex::enumerate(&mut self.0) {
             let LogDir { journal_bytes, space, .. } = &cx.shared.dirs.open[dir];
             let is_short = is_short || cx.logs.by_dir[dir].held_bytes > cx.memory_per_dir() / 2;
             // Without preallocation, another process could take the space of acknowledged records.
@@ -79,7 +80,7 @@ impl Journals {
     }
 
     /// Decides whether a log's new records go into a journal, or straight into their segment.
-    pub fn offer(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub fn offer(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         // A log can leave the table only when its segments have all records.
         let is_leaving = hosted.deleted
@@ -101,7 +102,7 @@ impl Journals {
     pub fn disk_done(
         &mut self,
         cx: &mut Context<'_>,
-        (dir, kind): (usize, Kind),
+        (dir, kind): (DirIndex, Kind),
         operation: DiskKindOf,
         result: io::Result<()>,
     ) {

@@ -8,7 +8,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use ringlog_partition::slab::Key;
+use ringlog_ids::DirIndex;
+use ringlog_partition::slab::LogKey;
 use ringlog_storage::journal::Kind;
 use ringlog_storage::{Extent, FileId};
 
@@ -25,7 +26,7 @@ const DELAY_MAX: Duration = Duration::from_millis(250);
 /// Keeps the journal from `sequence` on, until a segment is stored up to `position`.
 struct Pin {
     sequence: u64,
-    slot: Key,
+    slot: LogKey,
     file: FileId,
     position: u64,
 }
@@ -33,7 +34,7 @@ struct Pin {
 /// The space of one journal.
 pub struct Room {
     /// The log directory.
-    pub dir: usize,
+    pub dir: DirIndex,
     kind: Kind,
     /// The bytes of one lap.
     pub size: u64,
@@ -50,7 +51,7 @@ pub struct Room {
 }
 
 impl Room {
-    pub fn new(dir: usize, kind: Kind, size: u64) -> Room {
+    pub fn new(dir: DirIndex, kind: Kind, size: u64) -> Room {
         Room { dir, kind, size, head: 0, pins: VecDeque::new(), first: 0, demanded: 0, lead: 0 }
     }
 
@@ -83,12 +84,12 @@ impl Room {
     }
 
     /// The log that holds the oldest pin.
-    pub fn oldest(&self) -> Option<Key> {
+    pub fn oldest(&self) -> Option<LogKey> {
         self.pins.front().map(|pin| pin.slot)
     }
 
     /// Pins an extent that begins in the next frame.
-    pub fn pin(&mut self, slot: Key, usage: &mut JournalUse, extent: &Extent) {
+    pub fn pin(&mut self, slot: LogKey, usage: &mut JournalUse, extent: &Extent) {
         let sequence = self.head;
         let file = extent.file;
         let position = extent.positions.end;

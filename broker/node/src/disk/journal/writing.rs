@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_dirs::scheduler::Class;
+use ringlog_ids::DirIndex;
 use ringlog_metrics::DiskKindOf;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::CHUNK_BYTES_MAX;
 use ringlog_shard::fs::File;
 use ringlog_storage::journal::{
@@ -41,9 +42,9 @@ enum Setback {
 /// The records that are being written.
 #[derive(Default)]
 struct Group {
-    extents: Vec<(Key, Extent)>,
+    extents: Vec<(LogKey, Extent)>,
     /// The failed logs whose records are copied again, each with the number of its first new pin.
-    carried: Vec<(Key, u64)>,
+    carried: Vec<(LogKey, u64)>,
     /// How many operations are on the ring.
     in_flight: usize,
     setback: Option<Setback>,
@@ -60,7 +61,7 @@ pub struct Journal {
     /// A buffer for one log's extents; only its capacity is kept.
     extents: Vec<Extent>,
     /// The logs that wait for the next group.
-    waiting: Vec<Key>,
+    waiting: Vec<LogKey>,
     group: Group,
     /// Whether the journal may be written in this turn.
     is_usable: bool,
@@ -75,7 +76,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    pub fn new(dirs: &LogDirs, dir: usize, name: Name, file: File) -> Journal {
+    pub fn new(dirs: &LogDirs, dir: DirIndex, name: Name, file: File) -> Journal {
         Journal {
             name,
             file,
@@ -140,7 +141,7 @@ impl Journal {
     }
 
     /// Whether the journal takes care of a log's records. If so, they join the next group.
-    pub fn accepts(&mut self, slot: Key, hosted: &mut Hosted) -> bool {
+    pub fn accepts(&mut self, slot: LogKey, hosted: &mut Hosted) -> bool {
         let log = &hosted.partition.log;
         match log.journal_backlog(self.name.kind) {
             Some(0) => true,
@@ -152,7 +153,7 @@ impl Journal {
         }
     }
 
-    fn enqueue(&mut self, slot: Key, hosted: &mut Hosted) {
+    fn enqueue(&mut self, slot: LogKey, hosted: &mut Hosted) {
         if !std::mem::replace(&mut hosted.journals[self.name.kind as usize].is_waiting, true) {
             self.waiting.push(slot);
         }
@@ -189,7 +190,7 @@ impl Journal {
         true
     }
 
-    fn add_log(&mut self, cx: &mut Context<'_>, slot: Key) {
+    fn add_log(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let kind = self.name.kind;
         let log = &mut hosted.partition.log;
@@ -220,7 +221,7 @@ impl Journal {
         self.extents = extents;
     }
 
-    fn add_extent(&mut self, cx: &mut Context<'_>, slot: Key, extent: &Extent) {
+    fn add_extent(&mut self, cx: &mut Context<'_>, slot: LogKey, extent: &Extent) {
         let Extent { file, base_offset, end_offset, .. } = *extent;
         let mut left = extent.positions.clone();
         while !left.is_empty() && self.group.setback.is_none() {

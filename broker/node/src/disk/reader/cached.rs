@@ -14,7 +14,7 @@ use ringlog_storage::{DiskPlan, ReadError, ReadPlan};
 use super::{DiskReader, end_read, read_handle};
 use crate::context::Context;
 use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read};
-use crate::files::read_cache::{RunEnd, SegmentOffset};
+use crate::files::read_cache::{RunEnd, Segment, SegmentOffset};
 
 /// The most reads that wait for one disk read. Further fetches try again later. Without a limit,
 /// the reads of abandoned fetches would pile up behind a disk that hangs.
@@ -57,7 +57,8 @@ impl DiskReader {
 
     /// The disk read in flight that is likely to find the records at `start`.
     fn in_flight_for(&mut self, start: SegmentOffset, plan: &DiskPlan) -> Option<&mut SharedRead> {
-        let (key, shared) = self.in_flight.range_mut((start.0, i64::MIN)..=start).next_back()?;
+        let (key, shared) =
+            self.in_flight.range_mut(start.segment.at(i64::MIN)..=start).next_back()?;
         (*key == start || plan.position() < shared.end_position).then_some(shared)
     }
 
@@ -78,7 +79,7 @@ impl DiskReader {
         // The first read of another segment opens it.
         let Ok(ReadPlan::Disk(plan)) = plan else { return };
         let Some(file) = read_handle(cx, read.slot, plan.file) else { return };
-        let start = ((read.slot, plan.file), next);
+        let start = Segment { slot: read.slot, file: plan.file }.at(next);
         let plan = sequential_plan(cx, start, plan);
         if cx.disk.read_cache.find(start).is_none()
             && self.in_flight_for(start, &plan).is_none()
@@ -140,7 +141,7 @@ fn serve_from_cache(cx: &mut Context<'_>, read: &ColdRead) -> Option<i64> {
     let start = read.start()?;
     let (_, upto, bytes_max) = read.purpose.range()?;
     // A read may have waited since its plan was made.
-    if cx.logs.is_retired(start.0) {
+    if cx.logs.is_retired(start.segment) {
         return None;
     }
     // A fetch that wants more than one buffer asks again.
@@ -148,7 +149,7 @@ fn serve_from_cache(cx: &mut Context<'_>, read: &ColdRead) -> Option<i64> {
     let mut hit = cx.disk.read_cache.read(start, upto, bytes_max, cx.core.pool().clock())?;
     if let Some(hosted) = cx.logs.get(read.slot).filter(|_| hit.next == hit.ahead) {
         let left = bytes_max.saturating_sub(hit.slices.iter().map(|slice| slice.len()).sum());
-        hit.slices.extend(hosted.partition.log.read_rest(start.0.1, hit.next, upto, left));
+        hit.slices.extend(hosted.partition.log.read_rest(start.segment.file, hit.next, upto, left));
     }
     end_read(cx, read.purpose, Ok(hit.slices));
     Some(hit.ahead)
@@ -161,12 +162,13 @@ fn keep(
     plan: &DiskPlan,
     buffer: ReadBuf,
 ) -> Result<(), ReadError> {
-    let ((slot, _), from) = start;
+    let slot = start.segment.slot;
+    let from = start.offset;
     let log = &cx.logs.get(slot).ok_or(ReadError::Stale)?.partition.log;
     let found = log.finish_read(plan, from, i64::MAX, usize::MAX, true, &buffer)?;
     let end = RunEnd { offset: found.next_offset, position: plan.at + found.range.end as u64 };
     let memory_bytes = buffer.capacity();
     let batches = buffer.freeze().slice(found.range);
-    cx.disk.read_cache.insert(start, (batches, end), memory_bytes, cx.core.pool().clock());
+    cx.disk.read_cache.insert(start, batches, end, memory_bytes, cx.core.pool().clock());
     Ok(())
 }

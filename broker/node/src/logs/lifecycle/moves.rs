@@ -22,12 +22,13 @@ use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_config::random_uuid;
 use ringlog_dirs::blocking::disk_error;
 use ringlog_dirs::log_dirs::{LogDirs, Visit};
+use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::directories::move_rate;
 use ringlog_metrics::offline::Cause;
 use ringlog_partition::datadir::homes::{Future, Home};
 use ringlog_partition::datadir::several::MoveNames;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_shard::Queue;
 use ringlog_storage::{CopyError, Disk, DiskError, DiskErrorKind, Log, LogCopy, Stored};
@@ -80,7 +81,7 @@ impl Stage {
 
 struct Move {
     route: Route,
-    slot: Key,
+    slot: LogKey,
     copy: LogCopy,
     stage: Stage,
     /// Present while a helper of one directory works, or is about to work, in the other one.
@@ -177,7 +178,13 @@ impl Moves {
         false
     }
 
-    fn begin(&mut self, cx: &mut Context<'_>, of: TopicPartition, home: Home, slot: Key) -> bool {
+    fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        home: Home,
+        slot: LogKey,
+    ) -> bool {
         let topic = &cx.logs.get(slot).expect("it is in service").partition.topic;
         let names = MoveNames::new(&topic.name, of.index, random_uuid());
         let names = names.expect("a request for a topic with so long a name is refused");
@@ -376,7 +383,7 @@ impl Lifecycle {
     }
 
     /// Takes a drained log out of service, and saves its offsets in the directory that gets it.
-    pub(super) fn begin_switch(&mut self, cx: &mut Context<'_>, slot: Key) {
+    pub(super) fn begin_switch(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         cx.emit(Event::Resigned(slot));
         let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
         let (of, end) = hosted.report_offsets();
@@ -384,13 +391,16 @@ impl Lifecycle {
         it.stage = Stage::Saving(None);
         it.may_reopen = !hosted.partition.has_exposed_unwritten();
         self.closed[hosted.dir].switch(of, hosted.partition);
-        cx.post(0, Message::RecoveryPoints(vec![(of, end)]));
-        cx.post(0, Message::SaveCheckpoints(it.route.target, AfterCheckpoint::Move(slot)));
+        cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![(of, end)]));
+        cx.post(
+            ShardId::FIRST,
+            Message::SaveCheckpoints(it.route.target, AfterCheckpoint::Move(slot)),
+        );
     }
 
     /// Takes the result of the checkpoint write for which the log that had `slot` has waited. If
     /// that has failed, the log is closed and opened again where it is.
-    pub fn move_prepared(&mut self, cx: &mut Context<'_>, slot: Key, is_saved: bool) {
+    pub fn move_prepared(&mut self, cx: &mut Context<'_>, slot: LogKey, is_saved: bool) {
         let waits = |it: &&mut Move| it.slot == slot && it.stage == Stage::Saving(None);
         let Some(it) = self.moves.running.values_mut().find(waits) else { return };
         it.stage = Stage::Saving(Some(is_saved));
@@ -454,7 +464,7 @@ impl Lifecycle {
         match result {
             Ok(Ok(())) => {
                 it.stage = Stage::Decided;
-                let both = self.closed.get_disjoint_mut([source, target]);
+                let both = self.closed.get_disjoint_mut([source.index(), target.index()]);
                 let [from, to] = both.expect("a move has two directories");
                 from.switched(of, Some(to));
                 cx.shared.dirs.homes().moved(of, target);

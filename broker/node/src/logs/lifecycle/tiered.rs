@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use ringlog_ids::DirIndex;
 use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_metadata::{Delta, TopicPartition, tiering};
 use ringlog_metrics::offline::Cause;
@@ -32,7 +33,7 @@ impl Lifecycle {
     pub(super) fn withhold(
         &mut self,
         cx: &mut Context<'_>,
-        dir: usize,
+        dir: DirIndex,
         of: TopicPartition,
         hint: RecoveryHint,
     ) {
@@ -62,7 +63,7 @@ impl Lifecycle {
                         let Some(hosted) = cx.logs.get_mut(slot) else { continue };
                         let hint = hosted.report_offsets().1.lower_to(i64::MAX);
                         let code = ErrorCode::NotLeaderOrFollower;
-                        self.drop_log(cx, (dir, of), &topic.name, place, code);
+                        self.drop_log(cx, dir, of, &topic.name, place, code);
                         self.withhold(cx, dir, of, hint);
                     }
                     Place::Leader(_) | Place::Follower(_) if is_switched => self.apply_role(cx, of),
@@ -86,7 +87,7 @@ impl Lifecycle {
     }
 
     /// The log of a withheld replica is closed.
-    pub fn log_closed(&mut self, dir: usize, of: TopicPartition, is_clean: bool) {
+    pub fn log_closed(&mut self, dir: DirIndex, of: TopicPartition, is_clean: bool) {
         self.closed[dir].end_closing(of, is_clean);
     }
 }

@@ -9,7 +9,7 @@ use std::io;
 use ringlog_api::fetch::{Fetched, PartitionFetch, Tiered};
 use ringlog_metadata::Isolation;
 use ringlog_partition::replica::read_error;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_shard::Queue;
 use ringlog_storage::{AbortedPlan, AbortedSearch};
@@ -18,12 +18,11 @@ use ringlog_wire::error::ErrorCode;
 use super::Fetches;
 use super::enough::end_of;
 use crate::context::Context;
+use crate::files::read::FetchEntry;
 use crate::message::Completion;
 
 /// The next step of a search.
 pub type Next = (AbortedSearch, AbortedPlan);
-/// The entry that a search belongs to: (fetch, pass, entry).
-type EntryRef = (Key, u32, usize);
 
 impl Fetches {
     /// Adds the aborted transactions that overlap the records just read. Returns the next step of
@@ -65,7 +64,7 @@ impl Fetches {
     fn find_aborted(
         &self,
         cx: &Context<'_>,
-        slot: Key,
+        slot: LogKey,
         search: &mut AbortedSearch,
     ) -> Result<Option<AbortedPlan>, ErrorCode> {
         let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
@@ -73,7 +72,8 @@ impl Fetches {
     }
 
     /// Finds the aborted transactions for records that were read from files.
-    pub fn search_aborted(&mut self, cx: &mut Context<'_>, (request, pass, at): EntryRef) {
+    pub fn search_aborted(&mut self, cx: &mut Context<'_>, entry_ref: FetchEntry) {
+        let FetchEntry { request, pass, at } = entry_ref;
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
@@ -86,7 +86,7 @@ impl Fetches {
         }
         match (next, place) {
             (Some(next), Ok(Place::Leader(slot) | Place::Follower(slot))) => {
-                read_index(cx, (request, pass, at), slot, next);
+                read_index(cx, entry_ref, slot, next);
             }
             _ => self.entry_read(cx, request, at),
         }
@@ -96,14 +96,16 @@ impl Fetches {
     pub fn on_index_read(
         &mut self,
         cx: &mut Context<'_>,
-        (request, pass, at): EntryRef,
-        slot: Key,
-        (mut search, plan): (AbortedSearch, AbortedPlan),
+        entry_ref: FetchEntry,
+        slot: LogKey,
+        mut search: AbortedSearch,
+        plan: AbortedPlan,
         bytes: io::Result<Vec<u8>>,
     ) {
+        let FetchEntry { request, pass, at } = entry_ref;
         if cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_outdated(&search)) {
             // The search is outdated, so drop the records and let the fetch read them again.
-            return self.fetch_read_done(cx, (request, pass, at), Ok(Vec::new()));
+            return self.fetch_read_done(cx, entry_ref, Ok(Vec::new()));
         }
         let taken = match (cx.logs.get_mut(slot), bytes) {
             (None, _) => Err(ErrorCode::NotLeaderOrFollower),
@@ -124,7 +126,7 @@ impl Fetches {
             Ok(false) => match self.find_aborted(cx, slot, &mut search) {
                 Ok(Some(plan)) => {
                     let next = (search, plan);
-                    return read_index(cx, (request, pass, at), slot, next);
+                    return read_index(cx, entry_ref, slot, next);
                 }
                 ended => ended.map(|_| search.found()),
             },
@@ -153,11 +155,12 @@ impl Fetches {
 }
 
 /// Reads the index that a search wants next, on the helper thread.
-pub(super) fn read_index(cx: &mut Context<'_>, entry_ref: EntryRef, slot: Key, step: Next) {
-    let path = cx.logs.get(slot).map(|it| it.partition.log.dir().join(&step.1.path));
+pub(super) fn read_index(cx: &mut Context<'_>, entry_ref: FetchEntry, slot: LogKey, step: Next) {
+    let (search, plan) = step;
+    let path = cx.logs.get(slot).map(|it| it.partition.log.dir().join(&plan.path));
     let data = cx.log_dir(slot).data.clone();
     cx.spawn(cx.logs.dir_of(slot), Queue::Ordered, move || {
         let bytes = path.map_or(Err(io::ErrorKind::NotFound.into()), |path| data.read_file(path));
-        Completion::AbortedIndex { entry_ref, slot, step, bytes }
+        Completion::AbortedIndex { entry_ref, slot, search, plan, bytes }
     });
 }

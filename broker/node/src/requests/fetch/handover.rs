@@ -5,8 +5,9 @@
 
 use ringlog_api::ReplyTo;
 use ringlog_api::fetch::{Claimant, Grant};
+use ringlog_ids::ShardId;
 use ringlog_partition::fetch_session::{EPOCH_FIRST, EPOCH_LAST, FetchSession};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::HandoverKey;
 use ringlog_shard::ConnId;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::RequestView;
@@ -48,7 +49,7 @@ impl Fetches {
             && body.len() <= PARKED_BYTES_MAX;
         let request = waits.then(|| self.parked.next_key());
         let id = view.session_id();
-        for shard in (0..shards).filter(|shard| *shard != here) {
+        for shard in ShardId::all(shards).filter(|shard| *shard != here) {
             let subject = client.claimant.as_ref().map(|it| it.subject.clone());
             cx.post(shard, Message::Handover(Box::new(Handover::Ask { request, id, subject })));
         }
@@ -61,7 +62,7 @@ impl Fetches {
     }
 
     /// Handles a message from shard `from` about a session that moves.
-    pub fn hand_over(&mut self, cx: &mut Context<'_>, from: usize, message: Handover) {
+    pub fn hand_over(&mut self, cx: &mut Context<'_>, from: ShardId, message: Handover) {
         match message {
             Handover::Ask { request, id, subject } => {
                 let is_allowed = self.sessions.is_of(id, subject.as_ref());
@@ -96,7 +97,7 @@ impl Fetches {
     }
 
     /// Begins a parked fetch, whether or not its session has arrived.
-    pub(super) fn unpark(&mut self, cx: &mut Context<'_>, key: Key) {
+    pub(super) fn unpark(&mut self, cx: &mut Context<'_>, key: HandoverKey) {
         let Some(Parked { client, body }) = self.parked.remove(key) else { return };
         let view = RequestView::parse(client.to.version, &body).expect("it was parsed before");
         self.begin_here(cx, client, &view);

@@ -6,7 +6,7 @@
 
 use std::time::Instant;
 
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::{FileId, ReadPlan};
 use ringlog_wire::batch::{Outline, outlines};
@@ -14,11 +14,12 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::context::Context;
 use crate::files::read::{ColdRead, READ_BYTES_MAX, ReadFor, within_a_read};
+use crate::files::read_cache::Segment;
 
 /// A read that may need several buffers.
 #[derive(Debug)]
 pub(super) struct LongRead {
-    slot: Key,
+    slot: LogKey,
     file: FileId,
     /// The request for the latest buffer. Its limit is the number of bytes that are still wanted.
     purpose: ReadFor,
@@ -58,7 +59,7 @@ impl LongRead {
         deadline: Instant,
     ) -> Step {
         let is_first = self.slices.is_empty();
-        if !is_first && cx.logs.is_retired((self.slot, self.file)) {
+        if !is_first && cx.logs.is_retired(Segment { slot: self.slot, file: self.file }) {
             return Step::Done(Ok(Vec::new()));
         }
         let wanted = self.purpose.range().map_or(0, |(.., bytes_max)| bytes_max);

@@ -4,7 +4,7 @@
 use ringlog_api::fetch::{Fetched, PartitionFetch, Requester};
 use ringlog_metadata::Image;
 use ringlog_partition::replica::{FetchPosition, FollowerFetch, Replica};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
@@ -13,7 +13,7 @@ use crate::replication::upkeep;
 /// Checks a fetch against the replica in `slot`, and returns its answer without records.
 pub(super) fn admit(
     cx: &mut Context<'_>,
-    slot: Key,
+    slot: LogKey,
     ask: &PartitionFetch,
     requester: Requester,
 ) -> Result<Fetched, ErrorCode> {

@@ -1,6 +1,7 @@
 //! The limit on the bytes of a fetch's response, and its metrics.
 
 use ringlog_api::fetch::{Fetched, PartitionFetch, Requester, Tiered};
+use ringlog_ids::ShardId;
 use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_wire::error::ErrorCode;
@@ -20,7 +21,7 @@ pub(super) fn bytes_per_shard(
     fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
     bytes_max: usize,
 ) -> usize {
-    let mut shards = SmallVec::<[Option<usize>; 8]>::new();
+    let mut shards = SmallVec::<[Option<ShardId>; 8]>::new();
     for (_, place) in fetches {
         let other = match place {
             Ok(Place::OtherShard(shard)) => Some(*shard),

@@ -13,7 +13,7 @@ use ringlog_partition::fetch_session::{
     EPOCH_FIRST, EPOCH_LAST, Named, Owner, RequestedPartition, Seen, Wanted,
 };
 use ringlog_partition::replica::SessionWatcher;
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{FetchKey, SessionKey};
 use ringlog_partition::topics::Place;
 use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
@@ -87,7 +87,7 @@ impl Fetches {
         cx: &mut Context<'_>,
         view: &RequestView<'_>,
         subject: Option<&Subject>,
-    ) -> Result<Option<Key>, ErrorCode> {
+    ) -> Result<Option<SessionKey>, ErrorCode> {
         if !self.sessions.is_of(view.session_id(), subject) {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -124,7 +124,7 @@ impl Fetches {
 
     /// The session's active partitions, which the next pass reads. Returns `None` if the session is
     /// gone.
-    pub(super) fn session_fetches(&self, cx: &Context<'_>, key: Key) -> Option<Planned> {
+    pub(super) fn session_fetches(&self, cx: &Context<'_>, key: SessionKey) -> Option<Planned> {
         let session = self.sessions.get(key)?;
         let mut names = Vec::new();
         let mut fetches = Vec::new();
@@ -174,7 +174,12 @@ impl Fetches {
     }
 
     /// Waits for more data: watches the partitions and marks the unchanged ones idle.
-    pub(super) fn watch_session(&mut self, cx: &mut Context<'_>, fetch: Key, session: Key) {
+    pub(super) fn watch_session(
+        &mut self,
+        cx: &mut Context<'_>,
+        fetch: FetchKey,
+        session: SessionKey,
+    ) {
         let Some(pending) = self.pending.get_mut(fetch) else { return };
         let looked_at = std::mem::take(&mut pending.fetches);
         let results = std::mem::take(&mut pending.results);
@@ -194,7 +199,7 @@ impl Fetches {
     fn watch_place(
         &mut self,
         cx: &mut Context<'_>,
-        session: Key,
+        session: SessionKey,
         fetch: &PartitionFetch,
         place: Result<Place, ErrorCode>,
     ) {
@@ -207,7 +212,7 @@ impl Fetches {
     }
 
     /// Activates a partition of the session, because it has changed.
-    pub fn session_moved(&mut self, cx: &mut Context<'_>, session: Key, place: u32) {
+    pub fn session_moved(&mut self, cx: &mut Context<'_>, session: SessionKey, place: u32) {
         if let Some(fetch) = self.sessions.activate(session, place) {
             self.wake_fetch(cx, fetch);
         }
@@ -217,7 +222,8 @@ impl Fetches {
     pub(super) fn incremental_response(
         &mut self,
         cx: &mut Context<'_>,
-        (key, fetch): (Key, Key),
+        key: SessionKey,
+        fetch: FetchKey,
         pending: &PendingFetch,
         results: Vec<Fetched>,
     ) -> (Groups, Vec<Fetched>, i32) {
@@ -273,7 +279,8 @@ impl Fetches {
         let asked: Vec<RequestedPartition> = asked.collect();
         let places: Vec<_> =
             asked.iter().map(|(named, _, index, _)| (named.clone(), *index)).collect();
-        let shards = (cx.world.shard, cx.shared.config.shards);
+        let shard = cx.world.shard;
+        let shards = cx.shared.config.shards;
         let mut draw = || {
             let mut bytes = [0; 4];
             ringlog_shard::fs::random(&mut bytes).expect("the kernel's random source works");
@@ -284,7 +291,8 @@ impl Fetches {
             && pending.claimant.as_ref().is_none_or(|it| it.may_read(cx.world, ""));
         let owner = Owner { by_id, is_follower };
         self.count_sessions(cx);
-        let created = self.sessions.create(cx.core.steady_ms(), &mut draw, shards, owner, asked);
+        let created =
+            self.sessions.create(cx.core.steady_ms(), &mut draw, shard, shards, owner, asked);
         let Some(session) = created.and_then(|key| self.sessions.get_mut(key)) else {
             return 0;
         };
@@ -298,7 +306,7 @@ impl Fetches {
     }
 
     /// Detaches a fetch that will not be answered from its session.
-    pub(super) fn leave_session(&mut self, fetch: Key) {
+    pub(super) fn leave_session(&mut self, fetch: FetchKey) {
         if let Some(Reader::Session(key)) = self.pending.get(fetch).map(|pending| pending.reader)
             && let Some(session) = self.sessions.get_mut(key)
             && session.waiting == Some(fetch)

@@ -3,7 +3,7 @@
 
 use ringlog_api::fetch::{Fetched, PartitionFetch, Requester};
 use ringlog_metadata::{Isolation, TopicPartition};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{FetchKey, LogKey, SharePartitionKey};
 use ringlog_partition::topics::Place;
 
 use super::{Fetches, Origin, PendingFetch};
@@ -20,9 +20,11 @@ impl Fetches {
     pub fn read_for_share(
         &mut self,
         cx: &mut Context<'_>,
-        waiter: Option<Key>,
-        (from, slot): (TopicPartition, Key),
-        (offset, bytes_max): (i64, usize),
+        waiter: Option<SharePartitionKey>,
+        from: TopicPartition,
+        slot: LogKey,
+        offset: i64,
+        bytes_max: usize,
         isolation: Isolation,
     ) -> Option<Fetched> {
         let fetch = PartitionFetch {
@@ -36,20 +38,33 @@ impl Fetches {
             place: 0,
         };
         let place = Ok(Place::Leader(slot));
-        let reading = (Requester::OldConsumer, isolation);
-        if let (fetched, None) = self.fetch_partition(cx, &fetch, place, reading, bytes_max, true) {
+        let requester = Requester::OldConsumer;
+        if let (fetched, None) =
+            self.fetch_partition(cx, &fetch, place, requester, isolation, bytes_max, true)
+        {
             return Some(fetched);
         }
         let origin = Origin::Share(waiter?);
         let fetches = vec![(fetch, place)];
-        let key =
-            self.pending.insert(PendingFetch::part(cx, origin, reading, fetches, fetch.bytes_max));
+        let key = self.pending.insert(PendingFetch::part(
+            cx,
+            origin,
+            requester,
+            isolation,
+            fetches,
+            fetch.bytes_max,
+        ));
         self.fetch_pass(cx, key);
         None
     }
 
     /// Hands the result of fetch `key` to its share partition.
-    pub(super) fn answer_share(&mut self, cx: &mut Context<'_>, key: Key, share: Key) {
+    pub(super) fn answer_share(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: FetchKey,
+        share: SharePartitionKey,
+    ) {
         if let Some(PendingFetch { fetches, mut results, .. }) = self.pending.remove(key) {
             cx.emit(ShareEvent::Read(share, fetches[0].0.offset, Box::new(results.remove(0))));
         }

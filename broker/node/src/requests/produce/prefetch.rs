@@ -1,6 +1,6 @@
 //! Prefetches the logs of a request that has many partitions; see [`Prefetch`].
 
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_shard::buf::prefetch;
 use ringlog_storage::Prefetch;
@@ -17,7 +17,7 @@ const PARTITIONS_MAX: usize = 64;
 const BYTES_MAX: usize = 1024;
 
 /// The slots of logs, each with the records that it is about to get.
-type Appends<'a> = SmallVec<[(Key, &'a [u8]); PARTITIONS_MAX]>;
+type Appends<'a> = SmallVec<[(LogKey, &'a [u8]); PARTITIONS_MAX]>;
 
 /// Prefetches this shard's logs that a client's request names.
 pub(super) fn for_request(cx: &Context<'_>, view: &RequestView<'_>, version: i16) {

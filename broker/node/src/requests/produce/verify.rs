@@ -2,8 +2,8 @@
 //! confirms that the partition was added (rules 33 and 34 of `wire/PROTOCOL.md`).
 //!
 //! Invariants: a producer's batches for one partition are appended in arrival order, because later
-//! batches wait for the same verification. [`crate::memory::congestion`] bounds the waiting batches.
-//! Every waiting batch is answered exactly once.
+//! batches wait for the same verification. [`crate::memory::congestion`] bounds the waiting
+//! batches. Every waiting batch is answered exactly once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ringlog_coordinators::{Answer, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::{Guard, Waiter};
-use ringlog_partition::slab::Key;
+use ringlog_partition::slab::{LogKey, VerificationKey, next_key};
 use ringlog_partition::validate::ProduceError;
 use ringlog_storage::producer::Origin;
 use ringlog_wire::error::ErrorCode;
@@ -30,7 +30,7 @@ const ABORTABLE_FROM: i16 = 11;
 /// A batch that waits for its transaction to be verified.
 #[derive(Debug)]
 pub struct Unverified {
-    pub slot: Key,
+    pub slot: LogKey,
     pub of: TopicPartition,
     pub waiter: Waiter,
     pub guard: Guard,
@@ -90,7 +90,7 @@ impl Produces {
     pub(super) fn verify(&mut self, cx: &mut Context<'_>, terms: &mut Terms) {
         let owner = Owner { on_behalf: terms.on_behalf, version: terms.version };
         let Some(transactional_id) = terms.transactional_id.clone() else { return };
-        let key = Key::next_of(&mut self.verifications);
+        let key = next_key(&mut self.verifications);
         let mut asked = BTreeSet::new();
         let mut waiting = Vec::new();
         let mut producer = None;
@@ -135,7 +135,7 @@ impl Produces {
     pub fn transaction_verified(
         &mut self,
         cx: &mut Context<'_>,
-        key: Key,
+        key: VerificationKey,
         answer: Result<Answer, ErrorCode>,
     ) {
         let Some(pending) = self.verifications.remove(key) else { return };

@@ -1,8 +1,8 @@
 //! The two ends of a peer link: the leader's windows, and the follower's confirmations.
 
-use ringlog_metadata::TopicPartition;
 use std::time::Instant;
 
+use ringlog_metadata::TopicPartition;
 use ringlog_wire::batch::Run;
 use ringlog_wire::link::{Action, Entry, Push, Terms};
 
@@ -11,7 +11,7 @@ use crate::replica::pusher::{LinkId, Pusher, Step};
 use crate::replica::receiver::Receiver;
 use crate::replica::schedule::Schedule;
 
-const LINK: LinkId = LinkId { shard: 0, conn: 1 };
+const LINK: LinkId = LinkId { shard: ShardId(0), conn: 1 };
 const WINDOW_BYTES: u32 = 1000;
 const PUSH_BYTES: usize = 100;
 
@@ -53,7 +53,8 @@ impl Leading {
     }
 
     fn report(&mut self, index: i32, action: Action) -> Option<Push> {
-        let replica = Ok((Key::from_u64(1), &mut self.benches[index as usize].partition));
+        let replica =
+            Ok((crate::slab::LogKey::from_u64(1), &mut self.benches[index as usize].partition));
         self.pusher.apply(0, (LINK, Entry { stream: of(index).stream(1), action }), replica, None)
     }
 

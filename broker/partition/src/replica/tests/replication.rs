@@ -335,8 +335,12 @@ fn a_shrunken_isr_releases_markers_and_the_consumers_of_a_follower() {
     let mut cluster = Cluster::new();
     cluster.nodes[0].partition.rules.min_isr = 2;
     cluster.produce(Acks::All);
-    cluster.nodes[0].partition.wait(Acks::All, 1, Waiter { what: WaitsFor::Marker, ..waiter(1) });
-    let consumer = SessionWatcher { shard: 0, session: waiter(0).request, place: 0 };
+    cluster.nodes[0].partition.wait(
+        Acks::All,
+        1,
+        Waiter { what: WaitsFor::Marker(PartitionCallKey::default()), ..waiter(1) },
+    );
+    let consumer = SessionWatcher { shard: ShardId(0), session: SessionKey::default(), place: 0 };
     cluster.nodes[2].partition.watch_session(consumer);
     cluster.set_isr(&[0, 1]);
     assert_eq!(cluster.out.moved, [consumer]);
