@@ -15,6 +15,7 @@ use crate::options::{CpuList, Options, parse_cpus, parse_pair};
 use crate::report::{grouped, time};
 
 mod hardware;
+mod histograms;
 mod nodes;
 mod page;
 mod plan;

@@ -96,6 +96,22 @@ fn a_comparison_leaves_its_page_after_a_failure_and_after_ctrl_c() {
 }
 
 #[test]
+fn the_report_of_a_comparison_has_an_overview_and_an_image_but_no_folders() {
+    let site = Site::new();
+    let line = "compare --vary broker=a@HERE,<b>@HERE --with warmup=0 --with messages=64 \
+                --output out --data-dir=. --rounds 1";
+    output(site.start(line), 0);
+    let read = |name| std::fs::read_to_string(site.1.path().join("out").join(name)).unwrap();
+    let report = read("README.md");
+    assert_has(&report, "Each arrow leads from a to <b>.");
+    assert_has(&report, "| sticky at full load | × ");
+    assert_has(&report, "--with messages=64 --rounds 1\n");
+    let image = read("latency.svg");
+    assert_has(&image, "■ &lt;b&gt;<");
+    assert_eq!(image.matches("'>\n<rect").count(), 2, "each configuration has its bars");
+}
+
+#[test]
 fn logs_are_rounds_unless_they_overlap_in_time() {
     let site = Site::new();
     output(site.start("run --messages 64 --hdr-log log"), 0);

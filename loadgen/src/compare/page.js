@@ -1,16 +1,12 @@
 // Draws the comparison. page.rs puts uPlot and the constant `results` in front of this code.
 
-const COLOURS = [
-  '#2f7ed8', '#e8710a', '#1e9e6a', '#c43d8b', '#8a63d2', '#b59a00',
-  '#17a5b8', '#d93636', '#7a8794', '#6b9e1f', '#a5673f', '#4b56d2',
-];
 const VERDICTS = { unjudged: '', noise: 'within spread', uncertain: 'uncertain', better: 'better', worse: 'worse' };
 const LATENCIES = { produce: 'acknowledgement', 'end-to-end': 'producer to consumer', fetch: 'fetch' };
 
 const distinct = (values) => [...new Set(values)];
 const count = (length) => Array.from({ length }, (_, index) => index);
-const labels = distinct(results.cases.flatMap((it) => it.rows.map((row) => row.label)));
-const colour = (label) => COLOURS[labels.indexOf(label) % COLOURS.length];
+const { labels, colours } = results;
+const colour = (label) => colours[labels.indexOf(label) % colours.length];
 
 const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 }).format;
 const time = (ms) => (ms < 1 ? `${compact(ms * 1000)} µs` : ms < 1000 ? `${compact(ms)} ms` : `${compact(ms / 1000)} s`);
@@ -94,7 +90,7 @@ function drawLatencies({ title, rows }, tag) {
   drawChart('latencies', `${title}: ${LATENCIES[tag]}, share of the messages`,
     { ...LATENCY, values, ticks: ticks.filter((tick) => tick >= values[0] && tick <= values.at(-1)) },
     { format: (share) => `${compact(share * 100)} %` },
-    known.map((row) => ({ label: row.label, values: steps.map((step) => (row.bars[step] ?? 0) / row.count) })),
+    known.map((row) => ({ label: row.label, values: steps.map((step) => row.bars[step] ?? 0) })),
     (label) => ({ fill: `${colour(label)}26` }));
   const nines = known[0].curve.map((_, step) => step / results.stepsPerDecade);
   const percentile = (at) => `p${Number((100 - 100 / 10 ** at).toFixed(Math.max(0, Math.ceil(at) - 1)))}`;

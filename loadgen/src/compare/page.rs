@@ -8,14 +8,12 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::histograms::{self, COLOURS, STEPS_PER_DECADE};
 use super::results::{Case, Results, Round, Row, milliseconds, title};
 use super::spread::ROUNDS_MIN;
 use crate::error::Error;
-use crate::measure::meter::histogram;
 use crate::report::grouped;
 
-/// The bars of a histogram, and the points of a percentile curve, for each factor of 10.
-const STEPS_PER_DECADE: f64 = 12.0;
 /// The percentile curve ends at 99.999 %.
 const PERCENTILE_STEPS: u32 = 60;
 
@@ -28,26 +26,52 @@ struct Figure {
     of: fn(&Round) -> Option<f64>,
 }
 
+impl Figure {
+    fn heading(&self) -> String {
+        format!("{}, {}", self.name, self.unit)
+    }
+}
+
 const fn latency(name: &'static str, of: fn(&Round) -> Option<f64>) -> Figure {
     Figure { name, unit: "ms", more_is_better: Some(false), of }
 }
 
+const RATE: Figure = Figure {
+    name: "rate",
+    unit: "msg/s",
+    more_is_better: Some(true),
+    of: |round| Some(round.sum(|report| report.work.messages_per_second)),
+};
+const VOLUME: Figure = Figure {
+    name: "volume",
+    unit: "MB/s",
+    more_is_better: None,
+    of: |round| Some(round.sum(|report| report.work.megabytes_per_second)),
+};
+const P99: Figure = latency("p99", |round| round.percentile(round.tag(), 0.99));
+const P999: Figure = latency("p99.9", |round| round.percentile(round.tag(), 0.999));
+const BROKER_CPU: Figure = Figure {
+    name: "broker CPU",
+    unit: "s/GB",
+    more_is_better: Some(false),
+    of: |round| {
+        let gigabytes = round.sum(|it| it.work.bytes as f64 / 1e9 / it.counts.seconds);
+        Some(round.per_second(|report| report.usage.broker_cpu_seconds)? / gigabytes)
+    },
+};
+const DISK_WRITES: Figure = Figure {
+    name: "disk",
+    unit: "writes/s",
+    more_is_better: None,
+    of: |round| round.per_second(|report| report.usage.disk_writes),
+};
+
 const FIGURES: [Figure; 11] = [
-    Figure {
-        name: "rate",
-        unit: "msg/s",
-        more_is_better: Some(true),
-        of: |round| Some(round.sum(|report| report.work.messages_per_second)),
-    },
-    Figure {
-        name: "volume",
-        unit: "MB/s",
-        more_is_better: None,
-        of: |round| Some(round.sum(|report| report.work.megabytes_per_second)),
-    },
+    RATE,
+    VOLUME,
     latency("p50", |round| round.percentile(round.tag(), 0.5)),
-    latency("p99", |round| round.percentile(round.tag(), 0.99)),
-    latency("p99.9", |round| round.percentile(round.tag(), 0.999)),
+    P99,
+    P999,
     latency("end-to-end p99", |round| round.percentile("end-to-end", 0.99)),
     latency("end-to-end p99.9", |round| round.percentile("end-to-end", 0.999)),
     Figure {
@@ -58,21 +82,8 @@ const FIGURES: [Figure; 11] = [
             it.reports.iter().filter(|it| it.has_producers).find_map(|it| it.caught_up_seconds)
         },
     },
-    Figure {
-        name: "broker CPU",
-        unit: "s/GB",
-        more_is_better: Some(false),
-        of: |round| {
-            let gigabytes = round.sum(|it| it.work.bytes as f64 / 1e9 / it.counts.seconds);
-            Some(round.per_second(|report| report.usage.broker_cpu_seconds)? / gigabytes)
-        },
-    },
-    Figure {
-        name: "disk",
-        unit: "writes/s",
-        more_is_better: None,
-        of: |round| round.per_second(|report| report.usage.disk_writes),
-    },
+    BROKER_CPU,
+    DISK_WRITES,
     Figure {
         name: "disk",
         unit: "MB/s",
@@ -204,9 +215,48 @@ fn origin(results: &Results) -> String {
         let version = &report.version;
         format!("ringlog-loadgen {version} ran on {cpus} CPUs ({cpu}) with Linux {kernel}. ")
     });
-    let words: Vec<_> = std::env::args_os().skip(1).map(|it| it.display().to_string()).collect();
+    let words = without_folders(std::env::args_os().skip(1).map(|it| it.display().to_string()));
     let machines: String = machines.collect::<BTreeSet<_>>().into_iter().collect();
     format!("{machines}The command was: ringlog-loadgen {}", words.join(" "))
+}
+
+/// Leaves out the options that name folders, which mean nothing on another machine.
+fn without_folders(mut words: impl Iterator<Item = String>) -> Vec<String> {
+    let is_folder = |option: &str| matches!(option, "--data-dir" | "--output");
+    let mut kept = Vec::new();
+    while let Some(word) = words.next() {
+        if is_folder(&word) {
+            words.next();
+        } else if !word.split_once('=').is_some_and(|(option, _)| is_folder(option)) {
+            kept.push(word);
+        }
+    }
+    kept
+}
+
+/// One table with a line for each case, if there are exactly two configurations and none failed.
+fn overview(results: &Results) -> Option<String> {
+    let [first_label, second_label] = results.labels()[..] else { return None };
+    if results.has_failures() {
+        return None;
+    }
+    let figures = [VOLUME, P99, P999, BROKER_CPU, DISK_WRITES];
+    let mut table = comfy_table::Table::new();
+    table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
+    let headings = figures.iter().map(Figure::heading);
+    table.set_header(["workload".into(), "rate".into()].into_iter().chain(headings));
+    for case in &results.0 {
+        let [first, second] = &case.rows[..] else { continue };
+        if first.label != first_label {
+            return None;
+        }
+        let mut line = vec![title(&case.workload, case.rate), cell(case, second, &RATE).ratio];
+        for figure in &figures {
+            line.push([first, second].map(|row| cell(case, row, figure).median).join(" → "));
+        }
+        table.add_row(line);
+    }
+    Some(format!("Each arrow leads from {first_label} to {second_label}.\n\n{table}\n\n"))
 }
 
 /// The tables, the conclusions and the warnings, as Markdown. Each case has its own table, with a
@@ -225,7 +275,7 @@ pub fn text(results: &Results) -> String {
                 Cell { median, range, .. } if range.is_empty() => median,
                 Cell { median, range, .. } => format!("{median} ({range})"),
             });
-            table.add_row([format!("{}, {}", figure.name, figure.unit)].into_iter().chain(cells));
+            table.add_row([figure.heading()].into_iter().chain(cells));
         }
         text += &format!("\n{table}\n");
     }
@@ -237,22 +287,13 @@ pub fn text(results: &Results) -> String {
 
 /// The histogram and the percentile curve of one kind of latency.
 fn distribution(latencies: &Histogram<u64>) -> Value {
-    let mut bars = BTreeMap::<i32, u64>::new();
-    for sample in latencies.iter_recorded() {
-        let step = (sample.value_iterated_to() as f64 / 1e6).log10() * STEPS_PER_DECADE;
-        *bars.entry(step.round() as i32).or_default() += sample.count_at_value();
-    }
-    let quantile = |step| 1.0 - 0.1_f64.powf(f64::from(step) / STEPS_PER_DECADE);
+    let quantile = |step| 1.0 - 0.1_f64.powf(f64::from(step) / f64::from(STEPS_PER_DECADE));
     let curve = (0..=PERCENTILE_STEPS).map(|step| milliseconds(latencies, quantile(step)));
-    json!({ "count": latencies.len(), "bars": bars, "curve": curve.collect::<Vec<_>>() })
+    json!({ "bars": histograms::bars(latencies), "curve": curve.collect::<Vec<_>>() })
 }
 
 fn row_data(case: &Case, row: &Row, figures: &[&Figure]) -> Value {
-    let mut merged = BTreeMap::new();
-    let all = row.rounds.iter().flat_map(|round| &round.latencies);
-    for (tag, latencies) in all.filter(|(_, latencies)| !latencies.is_empty()) {
-        merged.entry(tag).or_insert_with(histogram).add(latencies).expect("the histogram grows");
-    }
+    let merged = row.latencies();
     let median = |quantile| Some(row.spread(|it| it.percentile(it.tag(), quantile))?.median());
     json!({
         "label": row.label,
@@ -266,7 +307,7 @@ fn row_data(case: &Case, row: &Row, figures: &[&Figure]) -> Value {
     })
 }
 
-/// Writes `README.md` and `index.html` into `folder`, and returns the path of the second.
+/// Writes `latency.svg`, `README.md` and `index.html` into `folder`, and returns the last path.
 pub fn write(results: &Results, folder: &Path) -> Result<PathBuf, Error> {
     let figures = figures(results);
     let case_data = |case: &Case| {
@@ -276,6 +317,8 @@ pub fn write(results: &Results, folder: &Path) -> Result<PathBuf, Error> {
     };
     let data = json!({
         "stepsPerDecade": STEPS_PER_DECADE,
+        "labels": results.labels(),
+        "colours": COLOURS,
         "columns": figures.iter().map(|figure| [figure.name, figure.unit]).collect::<Vec<_>>(),
         "cases": results.0.iter().map(case_data).collect::<Vec<_>>(),
         "conclusions": conclusions(results),
@@ -302,6 +345,13 @@ pub fn write(results: &Results, folder: &Path) -> Result<PathBuf, Error> {
             .map_err(|error| Error::io(format!("write {}", path.display()), error))
             .map(|()| path)
     };
-    write("README.md", format!("# Comparison\n{}\n{}\n", text(results), origin(results)))?;
+    let readme = format!(
+        "# Comparison\n\n{}![Latency histograms](latency.svg)\n{}\n{}\n",
+        overview(results).unwrap_or_default(),
+        text(results),
+        origin(results),
+    );
+    write("latency.svg", histograms::svg(results))?;
+    write("README.md", readme)?;
     write("index.html", page)
 }

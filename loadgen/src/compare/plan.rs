@@ -12,7 +12,7 @@ use crate::options::{CpuList, Options};
 use crate::workload;
 
 /// The page has this many colours.
-const CONFIGURATIONS_MAX: usize = 12;
+pub const CONFIGURATIONS_MAX: usize = 12;
 /// The options that the comparison sets itself, each with what the user can do instead.
 const RESERVED: [(&[&str], &str); 5] = [
     (&["topic", "append"], "each run creates and deletes its own topics"),

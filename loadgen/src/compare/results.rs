@@ -117,6 +117,16 @@ impl Row {
         self.rounds.push(round);
     }
 
+    /// The samples of all rounds together, for each tag that has any.
+    pub fn latencies(&self) -> BTreeMap<&str, Histogram<u64>> {
+        let mut merged = BTreeMap::new();
+        let all = self.rounds.iter().flat_map(|round| &round.latencies);
+        for (tag, latencies) in all.filter(|(_, latencies)| !latencies.is_empty()) {
+            merged.entry(tag.as_str()).or_insert_with(histogram).add(latencies).expect("it grows");
+        }
+        merged
+    }
+
     /// The values of a figure in the rounds that have it.
     pub fn spread(&self, figure: impl Fn(&Round) -> Option<f64>) -> Option<Spread> {
         Spread::of(self.rounds.iter().filter_map(figure))
@@ -155,6 +165,12 @@ impl Results {
     /// All rows with their cases.
     pub fn rows(&self) -> impl Iterator<Item = (&Case, &Row)> {
         self.0.iter().flat_map(|case| case.rows.iter().map(move |row| (case, row)))
+    }
+
+    /// The label of each configuration, in the order of their first runs.
+    pub fn labels(&self) -> Vec<&str> {
+        let mut seen = BTreeSet::new();
+        self.rows().map(|(_, row)| row.label.as_str()).filter(|label| seen.insert(*label)).collect()
     }
 
     /// Whether any run has failed.
