@@ -1,4 +1,4 @@
-//! The syntax of `server.properties`, which is that of `java.util.Properties.load`.
+//! The syntax of all `*.properties` files, which is that of `java.util.Properties.load`.
 //!
 //! The file is ISO 8859-1, as it is for Kafka, so that a path means the same directory for both.
 

@@ -354,13 +354,10 @@ fn damaged(file: &'static str, why: String) -> DataDirError {
     DataDirError::Damaged { file, why }
 }
 
+/// The readable entries of a properties file, without the blanks after their values.
 fn properties(bytes: &[u8]) -> BTreeMap<String, String> {
-    let text = String::from_utf8_lossy(bytes);
-    let pair = |line: &str| {
-        let (key, value) = line.split_once('=')?;
-        Some((key.trim().to_string(), value.trim().to_string()))
-    };
-    text.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(pair).collect()
+    let pairs = ringlog_wire::properties::parse(bytes).into_iter().filter_map(|(_, it)| it.ok());
+    pairs.map(|(key, value)| (key, value.trim().to_string())).collect()
 }
 
 fn ringlog_properties(version: i32, state: &str) -> Vec<u8> {

@@ -1,12 +1,12 @@
 //! `meta.properties`, which names the cluster and node that own a data directory. The format is
 //! Java properties text, with keys in any order.
 //!
-//! The parser accepts comments (`#`, `!`), blank lines, white space around keys, and `=`, `:` or
-//! white space between key and value. A backslash makes the next character literal, which is how
-//! Java escapes `:` and `=`. The parser rejects `\u`, continued lines and duplicate keys, which
-//! Kafka never writes here. Unknown keys are kept, so that a rewrite loses nothing.
+//! A duplicate key is refused, because Kafka never writes one here. Unknown keys are kept, so that
+//! a rewrite loses nothing.
 
 use std::collections::BTreeMap;
+
+use ringlog_wire::properties;
 
 use super::{CheckpointError, utf8};
 
@@ -52,7 +52,7 @@ impl MetaProperties {
 
     /// Reads a file's bytes.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
-        let mut keys = properties(utf8(bytes)?)?;
+        let mut keys = unique_keys(utf8(bytes)?)?;
         let mut take = |key: &'static str, what: &'static str| {
             keys.remove(key).ok_or(CheckpointError::at(0, what, key))
         };
@@ -78,51 +78,28 @@ impl MetaProperties {
     }
 }
 
+/// The value of each key, with the number of its line.
 type Properties = BTreeMap<String, (usize, String)>;
 
-fn properties(text: &str) -> Result<Properties, CheckpointError> {
+fn unique_keys(text: &str) -> Result<Properties, CheckpointError> {
     let mut keys = Properties::new();
-    for (line, at) in text.split(['\n', '\r']).zip(1usize..) {
-        let line = line.trim_start_matches([' ', '\t', '\x0c']);
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
-        }
-        let (key, rest) = unescape(at, line, true)?;
-        let rest = rest.trim_start_matches([' ', '\t', '\x0c']);
-        let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-        let (value, _) = unescape(at, rest.trim_start_matches([' ', '\t', '\x0c']), false)?;
+    for (at, pair) in properties::parse_text(text) {
+        let error = |what| CheckpointError::at(at, what, text.lines().nth(at - 1).unwrap_or(""));
+        let (key, value) = pair.map_err(|_| error("unsupported escape sequence"))?;
         if keys.insert(key, (at, value)).is_some() {
-            return Err(CheckpointError::at(at, "duplicate key", line));
+            return Err(error("duplicate key"));
         }
     }
     Ok(keys)
 }
 
-/// Unescapes a key or a whole value. Returns the result and the text that follows it.
-fn unescape(at: usize, text: &str, is_key: bool) -> Result<(String, &str), CheckpointError> {
-    let mut out = String::new();
-    let mut chars = text.char_indices();
-    while let Some((index, c)) = chars.next() {
-        match c {
-            '\\' => match chars.next() {
-                Some((_, 't')) => out.push('\t'),
-                Some((_, 'n' | 'r' | 'f' | 'u')) | None => {
-                    return Err(CheckpointError::at(at, "unsupported escape sequence", text));
-                }
-                Some((_, literal)) => out.push(literal),
-            },
-            ' ' | '\t' | '\x0c' | '=' | ':' if is_key => return Ok((out, &text[index..])),
-            _ => out.push(c),
-        }
-    }
-    Ok((out, ""))
-}
-
 fn escape(out: &mut String, text: &str, is_key: bool) {
-    assert!(!text.contains(['\n', '\r', '\x0c']), "a property is one line");
     for (at, c) in text.char_indices() {
         match c {
             '\t' => out.push_str("\\t"),
+            '\n' => out.push_str("\\n"),
+            '\r' => out.push_str("\\r"),
+            '\x0c' => out.push_str("\\f"),
             ' ' if is_key || at == 0 => out.push_str("\\ "),
             '\\' | '=' | ':' | '#' | '!' => out.extend(['\\', c]),
             _ => out.push(c),

@@ -60,6 +60,15 @@ fn partition_metadata_is_43_bytes() {
 }
 
 #[test]
+fn meta_properties_keep_javas_escapes_through_a_rewrite() {
+    let text = "version=1\nnode.id=1\ncluster.id=caf\\u00e9\nnote=\\f1\\r\\n\\\n  2\n";
+    let read = MetaProperties::parse(text.as_bytes()).unwrap();
+    assert_eq!(read.cluster_id, "café");
+    assert_eq!(read.others["note"], "\x0c1\r\n2");
+    assert_eq!(MetaProperties::parse(read.render().as_bytes()).unwrap(), read);
+}
+
+#[test]
 fn meta_properties_in_any_order_and_dress() {
     let text = "#\n#Sat Nov 21 08:00:00 UTC 2026\nnode.id=4\n  version : 1\r\n\ndirectory.id=\
         pVEjKjV1QPuQGFpSpVmqrA\ncluster.id=my\\=own\\:cluster\nbroker.rack a b\n";
@@ -76,7 +85,7 @@ fn meta_properties_in_any_order_and_dress() {
         ("version=1\ncluster.id=c\n", "the node id is missing"),
         ("version=1\ncluster.id=c\nnode.id=-1\n", "node id"),
         ("version=1\nversion=1\n", "duplicate key"),
-        ("version=1\\", "unsupported escape sequence"),
+        ("version=\\u1", "unsupported escape sequence"),
     ] {
         assert_eq!(MetaProperties::parse(text.as_bytes()).unwrap_err().what, what, "{text:?}");
     }
