@@ -55,7 +55,7 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
         println!("warn  {warning}");
     }
     for refusal in refusals {
-        println!("FATAL {}", with_remedy(refusal, &config.data_dir));
+        println!("FATAL {}", with_remedy(&refusal, &config.data_dir));
     }
     let shards = config.shards;
     let mib = config.memory_per_shard >> 20;
@@ -97,7 +97,8 @@ fn test_bucket(
 
 /// Adds this command's advice to the `error` of a start at which the operating system refused
 /// something in the data directory. After any other error the directory is not touched.
-pub fn with_remedy(error: String, data_dir: &Path) -> String {
+pub fn with_remedy(error: &anyhow::Error, data_dir: &Path) -> String {
+    let error = format!("{error:#}");
     if !error.starts_with("--data-dir") || !error.contains("(os error ") {
         return error;
     }

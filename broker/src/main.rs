@@ -11,6 +11,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use anyhow::{Context, anyhow, bail};
 use clap::error::ContextKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
@@ -93,7 +94,7 @@ fn main() -> ExitCode {
     match outcome {
         Ok(code) => code,
         Err(why) => {
-            for line in why.lines() {
+            for line in format!("{why:#}").lines() {
                 eprintln!("ringlog: {line}");
             }
             ExitCode::FAILURE
@@ -123,11 +124,10 @@ fn exit_with_usage(error: &clap::Error) -> ! {
 fn with_config(
     BrokerArgs { config, stop_with_parent, flags }: BrokerArgs,
     matches: &ArgMatches,
-    action: impl FnOnce(Config) -> Result<ExitCode, String>,
-) -> Result<ExitCode, String> {
+    action: impl FnOnce(Config) -> anyhow::Result<ExitCode>,
+) -> anyhow::Result<ExitCode> {
     if stop_with_parent {
-        set_parent_process_death_signal(Some(Signal::TERM))
-            .map_err(|error| format!("--stop-with-parent: {error}"))?;
+        set_parent_process_death_signal(Some(Signal::TERM)).context("--stop-with-parent")?;
     }
     let mut sources = Sources::new(network());
     if let Some(path) = config {
@@ -147,17 +147,18 @@ fn with_config(
     sources.add_flags(flags);
     let Flags { log_format, log, .. } = sources.flags();
     let logging = begin_logging(log_format.unwrap_or(LogFormat::Auto), log.as_deref())
-        .map_err(|error| sources.origins().attribute(&error));
+        .map_err(|error| sources.origins().attribute(&format!("{error:#}")));
     let config = match (Config::from_sources(sources, &machine()?), logging) {
         (Ok(config), Ok(())) => config,
-        (Err(problems), Err(problem)) => return Err(format!("{problems}\n{problem}")),
-        (Err(problems), _) | (_, Err(problems)) => return Err(problems),
+        (Err(problems), Err(problem)) => bail!("{problems}\n{problem}"),
+        (Err(problems), Ok(())) => bail!(problems),
+        (Ok(_), Err(problem)) => bail!(problem),
     };
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
     let origins = config.origins.clone();
-    action(config).map_err(|error| origins.attribute(&error))
+    action(config).map_err(|error| anyhow!(origins.attribute(&format!("{error:#}"))))
 }
 
 /// The environment, without the variables that are not UTF-8.
@@ -194,11 +195,10 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-fn serve_until_signal(config: Config) -> Result<ExitCode, String> {
+fn serve_until_signal(config: Config) -> anyhow::Result<ExitCode> {
     let xfsz = Arc::new(AtomicBool::new(false));
-    signal_hook::flag::register(SIGXFSZ, xfsz).map_err(|error| format!("SIGXFSZ: {error}"))?;
-    let mut signals =
-        Signals::new([SIGTERM, SIGINT, SIGHUP]).map_err(|error| format!("signals: {error}"))?;
+    signal_hook::flag::register(SIGXFSZ, xfsz).context("SIGXFSZ")?;
+    let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP]).context("signals")?;
 
     let started = Arc::new(OnceLock::<Box<dyn Fn() + Send + Sync>>::new());
     let running = Arc::clone(&started);
@@ -231,12 +231,12 @@ fn serve_until_signal(config: Config) -> Result<ExitCode, String> {
     let data_dir = config.data_dir.clone();
     if !config.is_broker {
         let server = serve::ControllerServer::start(config, CLOCKS)
-            .map_err(|error| check::with_remedy(error, &data_dir))?;
+            .map_err(|error| anyhow!(check::with_remedy(&error, &data_dir)))?;
         let _ = started.set(server.stopper());
         return server.wait().map(|()| ExitCode::SUCCESS);
     }
-    let server =
-        serve::start(config, CLOCKS).map_err(|error| check::with_remedy(error, &data_dir))?;
+    let server = serve::start(config, CLOCKS)
+        .map_err(|error| anyhow!(check::with_remedy(&error, &data_dir)))?;
     let _ = started.set(server.stopper());
     server.wait()?;
     Ok(ExitCode::SUCCESS)
@@ -254,10 +254,9 @@ fn wall_ms() -> i64 {
 }
 
 #[allow(clippy::disallowed_methods, reason = "the file is read before there is a shard")]
-fn read_config(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| {
-        format!("the configuration file {} cannot be read: {error}", path.display())
-    })
+fn read_config(path: &Path) -> anyhow::Result<Vec<u8>> {
+    std::fs::read(path)
+        .with_context(|| format!("the configuration file {} cannot be read", path.display()))
 }
 
 /// The machine's name, and whether it has IPv6, as the kernel tells it.
@@ -270,12 +269,12 @@ fn network() -> Network {
     Network { host_name, has_ipv6: !read("/proc/net/if_inet6").is_empty() }
 }
 
-fn begin_logging(format: LogFormat, filter: Option<&str>) -> Result<(), String> {
+fn begin_logging(format: LogFormat, filter: Option<&str>) -> anyhow::Result<()> {
     let rust_log = std::env::var("RUST_LOG").ok();
     let origin = if filter.is_some() { "--log" } else { "RUST_LOG" };
     let filter = filter.or(rust_log.as_deref()).unwrap_or("info");
     let parsed = EnvFilter::try_new(loggers::with_targets(filter)).map_err(|error| {
-        format!(
+        anyhow!(
             "{origin}: expected a filter such as info,ringlog_broker=debug, found {filter:?}: \
              {error}"
         )
@@ -305,22 +304,22 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> Result<(), String> 
 }
 
 /// What this process may use, as the kernel tells it.
-fn machine() -> Result<Machine, String> {
+fn machine() -> anyhow::Result<Machine> {
     let read = |path: &str| {
         std::fs::read_to_string(path)
-            .map_err(|error| format!("{path}: {error} (is /proc mounted?)"))
+            .map_err(|error| anyhow!("{path}: {error} (is /proc mounted?)"))
     };
     let status = read("/proc/self/status")?;
     let meminfo = read("/proc/meminfo")?;
     let field = |text: &str, name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
-        line.map(|rest| rest.trim().to_string()).ok_or_else(|| format!("/proc has no {name}"))
+        line.map(|rest| rest.trim().to_string()).with_context(|| format!("/proc has no {name}"))
     };
     let cpus = ringlog_config::parse_list(&field(&status, "Cpus_allowed_list:")?)?;
     let Cpus { cores, siblings } = Cpus::among(cpus);
     let memory = field(&meminfo, "MemTotal:")?;
     let kib = memory.split_whitespace().next().and_then(|n| n.parse::<u64>().ok());
-    let memory_bytes = kib.ok_or_else(|| format!("MemTotal: {memory}"))? << 10;
+    let memory_bytes = kib.with_context(|| format!("MemTotal: {memory}"))? << 10;
     // Without the file there are no control groups; a group without a limit says "max".
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limits = Machine::memory_limit_files(&groups).into_iter().filter_map(|path| {

@@ -33,6 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, anyhow};
 use ringlog_cluster::membership::handle::{Cluster, MembershipMessage};
 use ringlog_config::{Config, FetchPath, Listener};
 use ringlog_console::Http;
@@ -90,13 +91,13 @@ pub struct Server {
 ///
 /// # Errors
 /// One sentence: what is in the way, and what to do about it.
-pub fn start(config: Config, clocks: Clocks) -> Result<Server, String> {
+pub fn start(config: Config, clocks: Clocks) -> anyhow::Result<Server> {
     join(config, clocks)?.wait()
 }
 
 /// Attributes an error to the data directory.
-fn in_dir<E: Display>(config: &Config) -> impl Fn(E) -> String {
-    |error| format!("--data-dir {}: {error}", config.data_dir.display())
+fn in_dir<E: Display>(config: &Config) -> impl Fn(E) -> anyhow::Error {
+    |error| anyhow!("--data-dir {}: {error:#}", config.data_dir.display())
 }
 
 /// A broker that has its data directory and its HTTP port, and no metadata yet.
@@ -117,7 +118,7 @@ struct Starting {
 
 impl Starting {
     /// Also returns the contents of the directory, or `None` if it has to be formatted.
-    fn new(config: Config, clocks: Clocks) -> Result<(Starting, Option<Contents>), String> {
+    fn new(config: Config, clocks: Clocks) -> anyhow::Result<(Starting, Option<Contents>)> {
         let begun = (clocks.now)();
         let status = Arc::<SharedStatus>::default();
         let http = ringlog_console::start(&config, clocks, &status)?;
@@ -152,7 +153,7 @@ impl Starting {
         image: &Arc<Image>,
         cluster: Arc<Cluster>,
         membership: join::MembershipHandle,
-    ) -> Result<Server, String> {
+    ) -> anyhow::Result<Server> {
         let Starting { config, clocks, begun, http, status, data, volume, space, lock, .. } = self;
         // The listeners begin with the stores that dynamic settings name.
         config.tls.reconfigure(image, config.node_id);
@@ -164,9 +165,9 @@ impl Starting {
             tracing::warn!("{line}");
         }
         let progress = Progress::new(&status, clocks);
-        let dirs = (Locked { data, root, volume, space, lock }, self.further);
+        let first = Locked { data, root, volume, space, lock };
         let Opened { dirs, logs, ends, is_intact } =
-            logs::open(&config, dirs, (image, &cluster.placement), &progress)?;
+            logs::open(&config, first, self.further, image, &cluster.placement, &progress)?;
         let partitions: usize = logs.iter().map(Vec::len).sum();
         let connections = Connections::new(connection_limits(&config));
         let statics = &config.statics;
@@ -233,15 +234,13 @@ fn log_serving(config: &Config, backend: Backend, partitions: usize, elapsed: Du
     );
 }
 
-fn create_directory(config: &Config) -> Result<DataDir, String> {
-    DataDir::create(&config.data_dir)
-        .map_err(|error| format!("cannot be created: {error}"))
-        .map_err(in_dir(config))
+fn create_directory(config: &Config) -> anyhow::Result<DataDir> {
+    DataDir::create(&config.data_dir).context("cannot be created").map_err(in_dir(config))
 }
 
-fn lock_directory(data: &DataDir, config: &Config) -> Result<Lock, String> {
+fn lock_directory(data: &DataDir, config: &Config) -> anyhow::Result<Lock> {
     let lock = data.lock(datadir::LOCK).map_err(in_dir(config))?;
-    lock.ok_or(LOCKED).map_err(in_dir(config))
+    lock.context(LOCKED).map_err(in_dir(config))
 }
 
 /// Locks the directories if this broker may use them. Returns the contents of the first, or `None`
@@ -249,7 +248,7 @@ fn lock_directory(data: &DataDir, config: &Config) -> Result<Lock, String> {
 fn take_directory(
     data: &DataDir,
     config: &Config,
-) -> Result<(Lock, Option<Contents>, FurtherDirs), String> {
+) -> anyhow::Result<(Lock, Option<Contents>, FurtherDirs)> {
     let inspect_all = || {
         let contents = inspect(data, config).map_err(in_dir(config))?;
         FurtherDirs::inspect(config, data, contents.as_ref()).map(|further| (contents, further))
@@ -289,7 +288,7 @@ fn run_shards(
     shared: &Arc<Shared>,
     image: &Arc<Image>,
     mut startups: Vec<Startup>,
-) -> Result<ringlog_shard::Handle<ShardMessage>, String> {
+) -> anyhow::Result<ringlog_shard::Handle<ShardMessage>> {
     let config = &shared.config;
     for (dir, log_dir) in DirIndex::enumerate(&shared.dirs.open) {
         for (name, file) in journals::create(&log_dir.data, config) {
@@ -314,8 +313,7 @@ fn run_shards(
         disks: config.log_dirs.len(),
         ..ShardConfig::default()
     };
-    ringlog_node::run_shards(shard_config, Arc::clone(shared), Arc::clone(image), startups)
-        .map_err(|error| error.to_string())
+    Ok(ringlog_node::run_shards(shard_config, Arc::clone(shared), Arc::clone(image), startups)?)
 }
 
 impl Server {
@@ -360,8 +358,8 @@ impl Server {
     ///
     /// # Errors
     /// What went wrong; the directory then has no marker, and the next start recovers.
-    pub fn wait(self) -> Result<(), String> {
-        self.handle.join().map_err(|error| format!("a shard ended: {error}"))?;
+    pub fn wait(self) -> anyhow::Result<()> {
+        self.handle.join().context("a shard ended")?;
         let closed =
             std::mem::take(&mut *self.shared.closed.lock().expect("the shards have ended"));
         // The lock must outlast the last write.
@@ -371,12 +369,12 @@ impl Server {
 }
 
 /// Leaves every log directory as far as the shards have `closed` its logs.
-fn finish(shared: &Shared, closed: Vec<Vec<ClosedLog>>) -> Result<(), String> {
+fn finish(shared: &Shared, closed: Vec<Vec<ClosedLog>>) -> anyhow::Result<()> {
     let is_complete = closed.len() == shared.config.shards;
     let logs: Vec<_> = closed.into_iter().flatten().collect();
     let dirs = DirIndex::all(shared.dirs.open.len());
     let results: Vec<_> = dirs.map(|dir| finish_dir(shared, dir, &logs, is_complete)).collect();
-    if results.iter().all(|result| *result == Ok(true)) {
+    if results.iter().all(|result| matches!(result, Ok(true))) {
         tracing::info!("stopped cleanly");
     } else {
         tracing::warn!("stopped, but not cleanly: the next start checks the logs");
@@ -391,11 +389,11 @@ fn finish_dir(
     dir: DirIndex,
     logs: &[ClosedLog],
     is_complete: bool,
-) -> Result<bool, String> {
+) -> anyhow::Result<bool> {
     let log_dir = &shared.dirs.open[dir];
     let homes = shared.dirs.homes();
-    let in_dir = |error: &dyn Display| format!("{}: {error}", log_dir.path);
-    log_dir.check_mounted().map_err(|error| in_dir(&error))?;
+    let in_dir = || log_dir.path.clone();
+    log_dir.check_mounted().with_context(in_dir)?;
     // A log without a home was deleted during the stop.
     let is_here = |log: &&ClosedLog| homes.get(log.of).is_none_or(|home| home.concerns(dir));
     let logs: Vec<_> = logs.iter().filter(is_here).collect();
@@ -410,8 +408,8 @@ fn finish_dir(
     let histories = Step::Replace(PRODUCER_HISTORIES.into(), history::encode(&histories));
     let plan = datadir::stop_plan(&ends, histories, is_clean.then_some(broker_epoch));
     run_steps(&log_dir.data, &[plan.before_close, plan.after_close].concat())
-        .map_err(|it| in_dir(&it))?;
+        .with_context(in_dir)?;
     // The next start may need the reserve again.
     log_dir.space.measure(false);
-    removal.map(|()| is_clean).map_err(|error| in_dir(&error))
+    removal.map(|()| is_clean).with_context(in_dir)
 }

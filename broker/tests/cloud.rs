@@ -198,14 +198,19 @@ fn malformed_urls_and_variables_are_refused_at_once() {
         ("gs://b", "GOOGLE_SERVICE_ACCOUNT", "hush", "Check GOOGLE_SERVICE_ACCOUNT,"),
         ("gs://b", "GOOGLE_SERVICE_ACCOUNT_KEY", r#""\u0068ush""#, "malformed"),
     ] {
-        let error = ringlog_bucket::open(url, &[(name.into(), value.into())].into()).unwrap_err();
+        let error = ringlog_bucket::open(url, &[(name.into(), value.into())].into())
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(words) && !error.contains("hush"), "{url} {name}: {error}");
     }
     for value in ["", "false"] {
         let variables = [("AWS_ENDPOINT_URL", "http://minio"), ("AWS_ALLOW_HTTP", value)];
         let variables = variables.map(|(name, value)| (name.into(), value.into())).into();
         assert!(
-            ringlog_bucket::open("s3://b", &variables).unwrap_err().contains("AWS_ALLOW_HTTP=true")
+            ringlog_bucket::open("s3://b", &variables)
+                .unwrap_err()
+                .to_string()
+                .contains("AWS_ALLOW_HTTP=true")
         );
     }
 }

@@ -427,10 +427,10 @@ fn times_are_read_and_written() {
         ("2026-12-31T18:30:00.500Z", 1_798_741_800_500),
         ("2100-03-01T00:00:00.000Z", 4_107_542_400_000),
     ] {
-        assert_eq!((time::parse(text), &*time::format(ms)), (Ok(ms), text));
+        assert_eq!((time::parse(text).unwrap(), &*time::format(ms)), (ms, text));
     }
-    assert_eq!(time::parse("2026-12-31 20:00:00.5+01:30"), Ok(1_798_741_800_500));
-    assert_eq!(time::parse("2100-03-01"), Ok(4_107_542_400_000));
+    assert_eq!(time::parse("2026-12-31 20:00:00.5+01:30").unwrap(), 1_798_741_800_500);
+    assert_eq!(time::parse("2100-03-01").unwrap(), 4_107_542_400_000);
     let before = now_ms();
     let ago = time::parse("2h").expect("a duration");
     assert!((before..=now_ms()).contains(&(ago + 7_200_000)));

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Instant;
 
-use ringlog_config::{Config, ConsoleAccess, ConsoleFlag, Flags, ListenerId, Machine};
+use ringlog_config::{Config, ConfigError, ConsoleAccess, ConsoleFlag, Flags, ListenerId, Machine};
 use ringlog_shard::Stream;
 use ringlog_shard::tls::ClientTls;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ const SASL: [&str; 5] = [
     "listener.security.protocol.map=IN:SASL_PLAINTEXT",
 ];
 
-fn configure(flags: Flags) -> Result<Config, String> {
+fn configure(flags: Flags) -> Result<Config, ConfigError> {
     let cpus = Some("none".into());
     let memory = Some("512M".into());
     let weaker = Flags { cpus, memory, shards: Some(1), ..Flags::default() };
@@ -154,9 +154,13 @@ fn the_address_and_the_listeners_decide_who_gets_in() {
     assert_eq!(access(both, "127.0.0.1:3", Some(ConsoleFlag::Login)), Ok(Login(second)));
     assert_eq!(access(plain, ":3", Some(ConsoleFlag::Open)), Ok(Open(first)));
     assert_eq!(access(plain, ":3", Some(ConsoleFlag::Off)), Ok(Off));
-    assert!(access(plain, ":3", Some(ConsoleFlag::Login)).unwrap_err().contains("SASL"));
+    assert!(
+        access(plain, ":3", Some(ConsoleFlag::Login)).unwrap_err().to_string().contains("SASL")
+    );
     assert!(access("IN://127.0.0.1:2", ":3", Some(ConsoleFlag::Open)).is_err());
-    assert!(access(plain, "https://:3", None).unwrap_err().contains("needs a key store"));
+    assert!(
+        access(plain, "https://:3", None).unwrap_err().to_string().contains("needs a key store")
+    );
 }
 
 #[test]

@@ -114,7 +114,7 @@ impl Load {
     }
 
     fn committed_offset(&self, client: &mut Client) -> i64 {
-        let request = requests::offset_fetch(GROUP, None);
+        let request = requests::offset_fetch(GROUP);
         eventually("a committed offset", || {
             let response: OffsetFetchResponse = client.call(&offset_fetch::API, 7, &request);
             let topic = response.topics.iter().find(|it| it.name == self.topic.name)?;

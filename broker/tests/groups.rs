@@ -108,7 +108,7 @@ pub fn commit(
 
 /// Returns the committed offset of partition `t-0`, its metadata and the error code.
 pub fn committed(client: &mut Client, group: &str) -> (i64, Option<String>, ErrorCode) {
-    let request = requests::offset_fetch(group, Some(("t", 0)));
+    let request = requests::offset_fetch_of(group, "t", 0);
     let group = eventually("an answer", || {
         let told: OffsetFetchResponse = client.call(&offset_fetch::API, 8, &request);
         let group = told.groups.into_iter().next().expect("one was asked for");
@@ -346,7 +346,7 @@ fn large_commits_follow_the_message_limit_and_are_not_refused_for_each_other() {
         assert_eq!(told.topics[0].partitions[299].error_code, ErrorCode::None);
     }
     let broker = broker.restart();
-    let request = requests::offset_fetch("g", None);
+    let request = requests::offset_fetch("g");
     let told: OffsetFetchResponse = coordinator(&broker, "g").call(&offset_fetch::API, 8, &request);
     assert_eq!(told.groups[0].topics[0].partitions.len(), 300);
 }
@@ -379,7 +379,7 @@ fn a_group_named_a_thousand_times_has_a_bounded_answer() {
         let mut client = coordinator(&broker, "wide");
         commit_much(&mut client, 1);
         let mut ask = |count: usize| {
-            let mut request = requests::offset_fetch("wide", None);
+            let mut request = requests::offset_fetch("wide");
             request.groups = vec![request.groups[0].clone(); count];
             let told: OffsetFetchResponse = client.call(&offset_fetch::API, 8, &request);
             assert_eq!(told.groups.len(), count);
@@ -442,7 +442,7 @@ fn rule_76_a_compacted_log_restores_members_and_offsets() {
     await_compaction(&broker, "__consumer_offsets", 900_000);
     let check = |client: &mut Client| {
         assert_eq!(committed(client, "early").0, 5, "it was written once, long ago");
-        let request = requests::offset_fetch("wide", None);
+        let request = requests::offset_fetch("wide");
         let told: OffsetFetchResponse = client.call(&offset_fetch::API, 8, &request);
         let partitions = &told.groups[0].topics[0].partitions;
         assert_eq!(partitions.len(), 200);

@@ -179,7 +179,7 @@ impl Nodes {
 
     /// The offsets of a group in the first answer that is no error, by topic and partition.
     fn committed(&self, group: &str) -> Vec<i64> {
-        let request = requests::offset_fetch(group, None);
+        let request = requests::offset_fetch(group);
         self.cluster.on_any("the committed offsets", |client| {
             let told: OffsetFetchResponse = client.call(&offset_fetch::API, 5, &request);
             let partitions = told.topics.iter().flat_map(|topic| &topic.partitions);

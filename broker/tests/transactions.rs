@@ -316,7 +316,7 @@ fn try_to_commit_offset(
 
 /// Fetches the committed offset of group `g` with `require_stable`.
 fn stable_offset(broker: &Broker, topic: &Topic) -> Result<i64, ErrorCode> {
-    let mut request = requests::offset_fetch("g", Some((&topic.name, 0)));
+    let mut request = requests::offset_fetch_of("g", &topic.name, 0);
     request.require_stable = true;
     let mut client = broker.client().coordinator(KEY_GROUP, "g");
     let told: OffsetFetchResponse = client.call(&offset_fetch::API, 8, &request);

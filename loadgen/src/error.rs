@@ -1,16 +1,18 @@
 //! This crate's error type. Its variants differ in who has to fix the problem.
 
-use std::{fmt, io};
+use std::io;
 
 use ringlog_wire::{DecodeError, ErrorCode};
 use rustix::io::Errno;
 
 /// Why a run could not start, or had to stop.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The options do not make sense together: the user changes the command line.
+    #[error("{0}")]
     Usage(String),
     /// A socket or a file failed: the user looks at the machine or the address.
+    #[error("{what}: {source}")]
     Io {
         /// What was being done, with the address or the path.
         what: String,
@@ -18,10 +20,13 @@ pub enum Error {
         source: io::Error,
     },
     /// A peer sent bytes that no broker should send: a bug in the broker (or here).
+    #[error("unexpected bytes from the broker: {0}")]
     Protocol(String),
     /// What the text describes has failed with this error code of Kafka.
+    #[error("{0}: {1}")]
     Refused(String, ErrorCode),
     /// The broker cannot do what the run needs, or did not answer in time.
+    #[error("{0}")]
     Broker(String),
 }
 
@@ -49,27 +54,6 @@ impl Error {
 impl From<DecodeError> for Error {
     fn from(error: DecodeError) -> Error {
         Error::Protocol(error.to_string())
-    }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::Usage(text) => write!(f, "{text}"),
-            Error::Io { what, source } => write!(f, "{what}: {source}"),
-            Error::Protocol(text) => write!(f, "unexpected bytes from the broker: {text}"),
-            Error::Refused(what, code) => write!(f, "{what}: {code}"),
-            Error::Broker(text) => write!(f, "{text}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Error::Io { source, .. } => Some(source),
-            _ => None,
-        }
     }
 }
 

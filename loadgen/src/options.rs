@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use clap::{ArgAction, Parser, ValueEnum};
 use ringlog_client::Security;
 use ringlog_wire::batch::Compression;
@@ -389,15 +390,15 @@ impl Options {
 pub struct CpuList(pub Vec<usize>);
 
 /// Parses a list such as `0,4-7`. This process must be allowed to run on each of the CPUs.
-pub fn parse_cpus(text: &str) -> Result<CpuList, String> {
+pub fn parse_cpus(text: &str) -> anyhow::Result<CpuList> {
     let allowed = crate::machine::allowed_cpus();
     let mut cpus = std::collections::BTreeSet::new();
     for range in text.split(',') {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         let bounds = first.parse::<usize>().ok().zip(last.parse().ok()).filter(|it| it.0 <= it.1);
-        let (first, last) = bounds.ok_or("expected a list such as 0,4-7")?;
+        let (first, last) = bounds.context("expected a list such as 0,4-7")?;
         if let Some(cpu) = (first..=last).find(|cpu| !allowed.contains(cpu)) {
-            return Err(format!("this process may not run on CPU {cpu}"));
+            bail!("this process may not run on CPU {cpu}");
         }
         cpus.extend(first..=last);
     }
@@ -405,33 +406,33 @@ pub fn parse_cpus(text: &str) -> Result<CpuList, String> {
 }
 
 /// Parses a number with an optional decimal unit, such as `1.5M`, and rounds it.
-pub fn parse_amount(text: &str) -> Result<u64, String> {
+pub fn parse_amount(text: &str) -> anyhow::Result<u64> {
     let mut units = [("k", 1e3), ("K", 1e3), ("M", 1e6), ("G", 1e9), ("T", 1e12), ("", 1.0)].iter();
     let amount = units.find_map(|it| Some(text.strip_suffix(it.0)?.parse::<f64>().ok()? * it.1));
     match amount {
         Some(amount) if amount == 0.0 || (1.0..1e15).contains(&amount) => Ok(amount.round() as u64),
-        _ => Err("expected a number such as 500, 20k, 1.5M or 8G".into()),
+        _ => Err(anyhow!("expected a number such as 500, 20k, 1.5M or 8G")),
     }
 }
 
 /// Parses `KEY=VALUE`.
-pub fn parse_pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+pub fn parse_pair(text: &str) -> anyhow::Result<(String, String)> {
+    let (key, value) = text.split_once('=').context("expected KEY=VALUE")?;
     Ok((key.into(), value.into()))
 }
 
-fn parse_time(text: &str) -> Result<f64, String> {
+fn parse_time(text: &str) -> anyhow::Result<f64> {
     let time = text.parse().ok().filter(|time| (0.0..1e8).contains(time));
-    time.ok_or("expected a number of 0 or more".into())
+    time.context("expected a number of 0 or more")
 }
 
-fn parse_compression(text: &str) -> Result<Compression, String> {
+fn parse_compression(text: &str) -> anyhow::Result<Compression> {
     match text {
         "none" => Ok(Compression::None),
         "gzip" => Ok(Compression::Gzip),
         "snappy" => Ok(Compression::Snappy),
         "lz4" => Ok(Compression::Lz4),
         "zstd" => Ok(Compression::Zstd),
-        _ => Err("expected none, gzip, snappy, lz4 or zstd".into()),
+        _ => Err(anyhow!("expected none, gzip, snappy, lz4 or zstd")),
     }
 }

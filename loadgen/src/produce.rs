@@ -111,9 +111,15 @@ impl Producer {
             request_messages: if is_fixed { u64::MAX } else { fitting },
         };
         let accumulator = Accumulator::new(limits, &cx.leaders[partitions.clone()]);
-        let share = (number as u64, producers as u64);
         let leaders = accumulator.destinations.len();
-        let source = Source::new(cx.options, &cx.batches, share, partitions.len(), leaders.max(1));
+        let source = Source::new(
+            cx.options,
+            &cx.batches,
+            number as u64,
+            producers as u64,
+            partitions.len(),
+            leaders.max(1),
+        );
         let open = |requests| {
             Transactions::open(cx, token(client, COORDINATOR), format!("loadgen-{id:x}"), requests)
         };

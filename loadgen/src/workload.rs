@@ -6,6 +6,7 @@
 
 use std::path::Path;
 
+use anyhow::{anyhow, bail};
 use clap::{CommandFactory, Parser};
 use toml::{Table, Value};
 
@@ -58,12 +59,14 @@ pub fn resolve(defaults: &[&str], words: &[String]) -> Result<Options, Error> {
         let all = ["ringlog-loadgen"].iter().chain(defaults).copied().chain(given);
         Options::try_parse_from(all).map_err(|error| {
             let text = error.to_string();
-            text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default().to_owned()
+            let reason =
+                text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
+            Error::Usage(reason.into())
         })
     };
-    let mut options = parse(&[]).map_err(Error::Usage)?;
+    let mut options = parse(&[])?;
     if let Some(name) = options.workload.take() {
-        let with_file = || {
+        let with_file = || -> anyhow::Result<Options> {
             let file = read(&name)?;
             let rate: Vec<_> =
                 file.always.iter().filter(|it| it.starts_with("--rate")).cloned().collect();
@@ -74,9 +77,9 @@ pub fn resolve(defaults: &[&str], words: &[String]) -> Result<Options, Error> {
             for (chosen, replaced) in [(LINGERING, FIXED), (FIXED, LINGERING)] {
                 all.retain(|it| !is_of(replaced, it) || !words.iter().any(|it| is_of(chosen, it)));
             }
-            parse(&all)
+            Ok(parse(&all)?)
         };
-        options = with_file().map_err(|why| Error::Usage(format!("workload {name}: {why}")))?;
+        options = with_file().map_err(|why| Error::Usage(format!("workload {name}: {why:#}")))?;
     }
     options.check()?;
     Ok(options)
@@ -90,22 +93,22 @@ struct File {
     fixed_rate: Vec<String>,
 }
 
-fn read(name: &str) -> Result<File, String> {
+fn read(name: &str) -> anyhow::Result<File> {
     let text = match BUILT_IN.iter().find(|workload| workload.0 == name) {
         Some((_, text)) => text.to_string(),
         None => std::fs::read_to_string(name).map_err(|error| {
-            format!("{error}. `ringlog-loadgen workloads` lists the built-in workloads")
+            anyhow!("{error}. `ringlog-loadgen workloads` lists the built-in workloads")
         })?,
     };
     if name.ends_with(".yaml") || name.ends_with(".yml") {
         let always = openmessaging::words(&text, Path::new(name))?;
         return Ok(File { always, ..File::default() });
     }
-    let mut table = text.parse::<Table>().map_err(|error| error.to_string())?;
+    let mut table = text.parse::<Table>()?;
     let folder = Path::new(name).parent().unwrap_or(Path::new(""));
     let mut section = |name| match table.remove(name) {
         Some(Value::Table(section)) => words(section, folder),
-        Some(_) => Err(format!("`{name}` must be a table")),
+        Some(_) => Err(anyhow!("`{name}` must be a table")),
         None => Ok(Vec::new()),
     };
     let full_load = section("full-load")?;
@@ -114,16 +117,14 @@ fn read(name: &str) -> Result<File, String> {
 }
 
 /// Turns a table into options. `folder` holds its file.
-fn words(table: Table, folder: &Path) -> Result<Vec<String>, String> {
+fn words(table: Table, folder: &Path) -> anyhow::Result<Vec<String>> {
     let mut words = Vec::new();
     for (key, value) in table {
         if !is_option(&key) {
-            return Err(format!(
-                "unknown key `{key}`. `ringlog-loadgen run --help` lists the keys"
-            ));
+            bail!("unknown key `{key}`. `ringlog-loadgen run --help` lists the keys");
         }
         if ONLY_ON_THE_COMMAND_LINE.contains(&key.as_str()) {
-            return Err(format!("`{key}` can only be given on the command line"));
+            bail!("`{key}` can only be given on the command line");
         }
         let values = match value {
             Value::Array(values) if key == "topic-config" => values,
@@ -142,9 +143,9 @@ fn words(table: Table, folder: &Path) -> Result<Vec<String>, String> {
 
 /// The option for a payload file in `folder`. Someone else's workload must not be able to send
 /// any file of this machine to a broker.
-fn sample_word(folder: &Path, file: &Path) -> Result<String, String> {
+fn sample_word(folder: &Path, file: &Path) -> anyhow::Result<String> {
     if file.file_name() != Some(file.as_os_str()) || file.to_string_lossy().starts_with('.') {
-        return Err(format!("give the payload {} with --payload instead", file.display()));
+        bail!("give the payload {} with --payload instead", file.display());
     }
     Ok(format!("--payload={}", folder.join(file).display()))
 }

@@ -5,8 +5,8 @@ use std::io;
 /// A placeholder for glommio's executor that cannot be constructed.
 pub(crate) enum Executor {}
 
-pub(crate) fn make() -> Result<Executor, String> {
-    Err("glommio was not built in".to_string())
+pub(crate) fn make() -> io::Result<Executor> {
+    Err(io::Error::other("glommio was not built in"))
 }
 
 pub(crate) fn run(

@@ -20,15 +20,15 @@ use crate::probe::MEMLOCK_BYTES_MIN;
 const PREEMPT_AFTER: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Creates this thread's executor. The error message gives the cause and the remedy.
-pub(crate) fn make() -> Result<LocalExecutor, String> {
+pub(crate) fn make() -> io::Result<LocalExecutor> {
     let builder = LocalExecutorBuilder::new(Placement::Unbound).name("shard");
     let builder = builder.io_memory(64 << 10).preempt_timer(PREEMPT_AFTER);
     naming_new_threads(c"glommio-idle", || builder.make()).map_err(|error| {
-        format!(
+        io::Error::other(format!(
             "glommio cannot start ({error}); it needs {} KiB of locked memory per shard: \
                  raise `ulimit -l` (LimitMEMLOCK= under systemd)",
             MEMLOCK_BYTES_MIN >> 10
-        )
+        ))
     })
 }
 

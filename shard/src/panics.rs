@@ -28,14 +28,22 @@ pub fn abort_on_panic() {
     });
 }
 
+/// A panic that [`contain`] has caught.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Panic {
+    /// The panic's message. It is empty if the payload was not text.
+    pub message: String,
+}
+
 /// Runs `call`, which must do no I/O and take no lock.
 ///
 /// Nothing is caught unless the process has called [`abort_on_panic`]. So every panic fails a test
 /// or a simulation.
 ///
 /// # Errors
-/// The message of a panic. The caller must discard the state that `call` was changing.
-pub fn contain<T>(call: impl FnOnce() -> T) -> Result<T, String> {
+/// `call` has panicked. The caller must discard the state that `call` was changing.
+pub fn contain<T>(call: impl FnOnce() -> T) -> Result<T, Panic> {
     if !HOOK.is_completed() {
         return Ok(call());
     }
@@ -44,6 +52,7 @@ pub fn contain<T>(call: impl FnOnce() -> T) -> Result<T, String> {
     IS_CONTAINED.set(was_contained);
     outcome.map_err(|panic| {
         let literal = panic.downcast_ref::<&str>().map(|text| text.to_string());
-        literal.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default()
+        let message = literal.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default();
+        Panic { message }
     })
 }

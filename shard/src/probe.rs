@@ -67,9 +67,11 @@ impl fmt::Display for Finding {
 /// Builds a finding. `level` and `remedy` apply only if `fine` is false.
 fn finding(
     name: &'static str,
-    (found, expected): (impl Into<String>, impl Into<String>),
+    found: impl Into<String>,
+    expected: impl Into<String>,
     fine: bool,
-    (level, remedy): (Level, &str),
+    level: Level,
+    remedy: &str,
 ) -> Finding {
     let (level, remedy) = if fine { (Level::Ok, "") } else { (level, remedy) };
     let found = found.into();
@@ -93,8 +95,14 @@ pub fn raise_open_files() -> u64 {
 pub fn kernel(wanted: Option<Backend>) -> Vec<Finding> {
     let expected = wanted.unwrap_or(Backend::IoUring);
     let backend = |found: Backend| {
-        let names = (found.name(), expected.name());
-        finding("I/O backend", names, found == expected, (Level::Slow, EPOLL_COST))
+        finding(
+            "I/O backend",
+            found.name(),
+            expected.name(),
+            found == expected,
+            Level::Slow,
+            EPOLL_COST,
+        )
     };
     // With epoll chosen, io_uring is not even tried: a seccomp filter may kill a process for that.
     let mut findings = match (expected == Backend::IoUring).then(io_uring) {
@@ -155,7 +163,7 @@ fn ring_finding(tried: io::Result<()>, disabled: Option<&str>, release: &str) ->
         _ => "use Linux 6.1 or newer, with CONFIG_IO_URING",
     };
     let expected = "io_uring with SINGLE_ISSUER and DEFER_TASKRUN (Linux 6.1)";
-    finding("io_uring", (found, expected), tried.is_ok(), (Level::Fatal, remedy))
+    finding("io_uring", found, expected, tried.is_ok(), Level::Fatal, remedy)
 }
 
 fn operations() -> Finding {
@@ -180,8 +188,8 @@ fn operations() -> Finding {
     };
     let found = if missing.is_empty() { "all".into() } else { format!("missing: {missing}") };
     let expected = format!("all {} operations that shards use", needed.len());
-    let remedy = (Level::Fatal, "use Linux 6.1 or newer");
-    finding("io_uring operations", (found, expected), missing.is_empty(), remedy)
+    let remedy = "use Linux 6.1 or newer";
+    finding("io_uring operations", found, expected, missing.is_empty(), Level::Fatal, remedy)
 }
 
 fn kib(bytes: Option<u64>) -> String {
@@ -202,7 +210,7 @@ fn memlock_finding(limit: Option<u64>) -> Finding {
          that cannot be registered costs up to a fifth of the write throughput"
     };
     let fine = limit.is_none_or(|limit| limit >= MEMLOCK_BYTES_GOOD);
-    finding("locked memory (RLIMIT_MEMLOCK)", (kib(limit), expected), fine, (Level::Slow, remedy))
+    finding("locked memory (RLIMIT_MEMLOCK)", kib(limit), expected, fine, Level::Slow, remedy)
 }
 
 fn open_files() -> Finding {
@@ -212,7 +220,7 @@ fn open_files() -> Finding {
     let remedy = "raise `ulimit -n` (LimitNOFILE= under systemd): each connection takes \
                   one, each segment being written up to two";
     let expected = format!("at least {OPEN_FILES_GOOD}");
-    finding("open files (RLIMIT_NOFILE)", (found, expected), fine, (Level::Slow, remedy))
+    finding("open files (RLIMIT_NOFILE)", found, expected, fine, Level::Slow, remedy)
 }
 
 fn cpus() -> Finding {
@@ -220,7 +228,7 @@ fn cpus() -> Finding {
     let list: Vec<String> = allowed.iter().map(|core| core.id.to_string()).collect();
     let found = format!("{} ({})", allowed.len(), list.join(","));
     let remedy = "the affinity mask of the process cannot be read; shards run unpinned";
-    finding("cpus", (found, "at least 1"), !allowed.is_empty(), (Level::Slow, remedy))
+    finding("cpus", found, "at least 1", !allowed.is_empty(), Level::Slow, remedy)
 }
 
 /// Looks at a directory and its file system, by writing a small file that is then removed.
@@ -232,16 +240,11 @@ pub fn directory(path: &Path) -> Vec<Finding> {
         Err(error) => {
             let remedy = "create it, or give it to the user that runs ringlog";
             let found = format!("{}: {error}", path.display());
-            let pair = (found, expected);
-            return vec![finding("data directory", pair, false, (Level::Fatal, remedy))];
+            return vec![finding("data directory", found, expected, false, Level::Fatal, remedy)];
         }
     };
-    let mut findings = vec![finding(
-        "data directory",
-        (path.display().to_string(), expected),
-        true,
-        (Level::Ok, ""),
-    )];
+    let mut findings =
+        vec![finding("data directory", path.display().to_string(), expected, true, Level::Ok, "")];
     findings.push(file_system(&file));
     findings.push(direct(&file));
     findings.push(alignment(&file));
@@ -279,7 +282,7 @@ fn file_system(file: &File) -> Finding {
     let fine = matches!(name.as_str(), "ext4" | "xfs" | "f2fs");
     let remedy = "put the data directory on a local ext4 or xfs: other file systems may copy on \
         write, go through the page cache, or lose data when the machine stops";
-    finding(FILE_SYSTEM, (name, "ext4 or xfs"), fine, (Level::Slow, remedy))
+    finding(FILE_SYSTEM, name, "ext4 or xfs", fine, Level::Slow, remedy)
 }
 
 /// Whether the file system keeps its files in memory only.
@@ -291,8 +294,7 @@ fn direct(file: &File) -> Finding {
     let found = if file.is_direct() { "supported" } else { "refused" };
     let remedy = "buffered I/O is used instead, at a fifth of the throughput; use a file system \
                   with O_DIRECT";
-    let slow = (Level::Slow, remedy);
-    finding("direct I/O (O_DIRECT)", (found, "supported"), file.is_direct(), slow)
+    finding("direct I/O (O_DIRECT)", found, "supported", file.is_direct(), Level::Slow, remedy)
 }
 
 fn alignment(file: &File) -> Finding {
@@ -304,7 +306,7 @@ fn alignment(file: &File) -> Finding {
     let fine = told.is_none_or(|told| told.memory <= most && told.offset <= most);
     let remedy = "buffered I/O is used instead; use a disk with smaller sectors";
     let expected = format!("at most {BLOCK_BYTES} B each");
-    finding("direct I/O alignment", (found, expected), fine, (Level::Slow, remedy))
+    finding("direct I/O alignment", found, expected, fine, Level::Slow, remedy)
 }
 
 fn allocation(file: &File) -> Finding {
@@ -312,7 +314,7 @@ fn allocation(file: &File) -> Finding {
         rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, BLOCK_BYTES as u64);
     let found = allocated.map_or_else(|error| error.to_string(), |()| "supported".into());
     let remedy = "files grow with every write, which costs most of the throughput; use ext4 or xfs";
-    finding("fallocate", (found, "supported"), allocated.is_ok(), (Level::Slow, remedy))
+    finding("fallocate", found, "supported", allocated.is_ok(), Level::Slow, remedy)
 }
 
 /// Checks for online TRIM (the `discard` mount option). ext4 frees internal blocks even while a
@@ -325,7 +327,7 @@ fn discard(file: &File) -> Finding {
     let remedy = "mount it without `discard` and enable the weekly fstrim.timer: online discard \
         stalls writes, for seconds in some virtual machines";
     let found = if is_on { "mounted with `discard`" } else { "none" };
-    finding("online TRIM", (found, "none"), !is_on, (Level::Slow, remedy))
+    finding("online TRIM", found, "none", !is_on, Level::Slow, remedy)
 }
 
 /// Whether a line of `mountinfo` (proc_pid_mountinfo(5)) mounts `device` with the `discard` option.

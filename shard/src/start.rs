@@ -3,12 +3,12 @@
 //! Invariant: either all shards start or none serves. All sockets are bound and all rings are
 //! created before the first service is created.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
-use std::{fmt, io};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -23,7 +23,7 @@ use crate::probe::{self, EPOLL_COST, Finding};
 use crate::seam::{self, simulated};
 use crate::service::{Service, ShardId};
 use crate::turn::Shard;
-use crate::uring::{Ring, RingConfig, run_in_background};
+use crate::uring::{BufferConfig, Ring, RingConfig, run_in_background};
 use crate::{host_bare, host_glommio, placement};
 
 /// The listen backlog: how many connections may wait to be accepted on each listening socket.
@@ -33,38 +33,26 @@ const LISTEN_BACKLOG: i32 = 1024;
 static HAS_FALLEN_BACK: AtomicBool = AtomicBool::new(false);
 
 /// Why the shards did not start.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration contradicts itself.
+    #[error("configuration: {0}")]
     Config(String),
     /// An address cannot be listened on.
+    #[error("cannot listen on {0}: {1}; choose another address or stop the process that uses it")]
     Listen(SocketAddr, io::Error),
     /// The configuration demands io_uring, which does not work. The finding includes a remedy.
+    #[error(
+        "the I/O backend is set to io_uring, which is not available: {found}; {remedy}; or set the \
+         I/O backend to auto",
+        found = .0.found,
+        remedy = .0.remedy
+    )]
     NoIoUring(Finding),
     /// A shard's ring, memory or thread could not be made.
+    #[error("shard {0} cannot start: {1}")]
     Shard(ShardId, io::Error),
 }
-
-impl fmt::Display for StartError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StartError::Config(what) => write!(out, "configuration: {what}"),
-            StartError::Listen(addr, error) => write!(
-                out,
-                "cannot listen on {addr}: {error}; choose another address or stop the process that \
-                 uses it"
-            ),
-            StartError::NoIoUring(Finding { found, remedy, .. }) => write!(
-                out,
-                "the I/O backend is set to io_uring, which is not available: {found}; {remedy}; or \
-                 set the I/O backend to auto"
-            ),
-            StartError::Shard(shard, error) => write!(out, "shard {shard} cannot start: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
 
 /// Sends messages to shards from any thread.
 pub struct Remote<M> {
@@ -411,8 +399,11 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Core<M>, StartErro
     let failed = |error| StartError::Shard(id, error);
     let sizes = RingConfig {
         entries: config.ring_entries,
-        large: (config.receive_buffers, config.receive_buffer_bytes),
-        small: (config.receive_small_buffers, config.receive_small_buffer_bytes),
+        large: BufferConfig { count: config.receive_buffers, bytes: config.receive_buffer_bytes },
+        small: BufferConfig {
+            count: config.receive_small_buffers,
+            bytes: config.receive_small_buffer_bytes,
+        },
     };
     let mut pool = Pool::new("chunks", config.memory).map_err(failed)?;
     let (doorbell, ring) = if let Some(threads) = file_threads {

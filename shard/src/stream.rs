@@ -43,8 +43,7 @@ impl<S: Read + Write> Stream<S> {
     pub fn open(mut socket: S, address: &str, tls: Option<&ClientTls>) -> io::Result<Stream<S>> {
         let Some(tls) = tls else { return Ok(Stream::plain(socket)) };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let mut session =
-            tls.connection(host.trim_matches(['[', ']'])).map_err(io::Error::other)?;
+        let mut session = tls.connection(host.trim_matches(['[', ']']))?;
         session.set_buffer_limit(Some(BUFFER_BYTES));
         while session.is_handshaking() {
             session.complete_io(&mut socket).map_err(|error| {

@@ -57,7 +57,7 @@ fn check_batch_limit(world: &World, change: &ResourceChange) -> Result<(), Metad
     match change.changes.iter().find(|(name, ..)| name == setting) {
         Some((_, Op::Set, Some(value))) if stored() != Some(value) => {
             let checked = world.config.check_batch_limit(setting, value);
-            checked.map_err(|why| (ErrorCode::InvalidConfig, why))
+            checked.map_err(|why| (ErrorCode::InvalidConfig, why.to_string()))
         }
         _ => Ok(()),
     }

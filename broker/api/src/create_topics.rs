@@ -20,7 +20,11 @@ pub fn handle(world: &World, request: &Request<'_>, mut body: CreateTopicsReques
         let setting = topic.configs.iter().rfind(|it| it.name == "max.message.bytes")?;
         let why = world.config.check_batch_limit(&setting.name, setting.value.as_ref()?).err()?;
         // Applications create their topics at every start, and expect TOPIC_ALREADY_EXISTS.
-        world.image.topic_named(&topic.name).is_none().then(|| (topic.name.clone(), why))
+        world
+            .image
+            .topic_named(&topic.name)
+            .is_none()
+            .then(|| (topic.name.clone(), why.to_string()))
     };
     let refused: BTreeMap<String, String> = body.topics.iter().filter_map(refusal).collect();
     if refused.is_empty() {

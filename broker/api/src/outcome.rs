@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringlog_config::InvalidValue;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::status::Findings;
@@ -27,7 +28,7 @@ pub type Respond<A> = Box<dyn FnOnce(&World, A) -> Reply<Slice>>;
 pub type CoordinatorAnswers = Vec<Result<ringlog_coordinators::Answer, ErrorCode>>;
 
 /// A check that may block, and so runs on a helper thread. Its error is a message for the user.
-pub type Check = Box<dyn FnOnce() -> Result<(), String> + Send>;
+pub type Check = Box<dyn FnOnce() -> Result<(), InvalidValue> + Send>;
 
 /// The result of a handler.
 pub enum Outcome {

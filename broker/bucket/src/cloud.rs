@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tracing::Dispatch;
 
-use crate::{Done, MESSAGE_END, MESSAGE_START, REQUESTS_MAX, Store};
+use crate::{Done, MESSAGE_END, MESSAGE_START, OpenError, REQUESTS_MAX, Store};
 
 /// One attempt ends after 30 seconds, unless `AWS_TIMEOUT` or `GOOGLE_TIMEOUT` says otherwise. A
 /// failed put costs the upload of a whole segment, so the retries outlast one hung connection. They
@@ -66,11 +66,11 @@ pub(crate) fn open(
     scheme: &str,
     place: &str,
     variables: &BTreeMap<String, String>,
-) -> Result<Arc<dyn Store>, String> {
+) -> Result<Arc<dyn Store>, OpenError> {
     let client = Arc::new(Client::new(scheme == "gs", place, variables)?);
-    let failed = |error| format!("a thread cannot be started: {error}");
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_all().thread_name("ringlog-bucket").build().map_err(failed)?;
+    let runtime =
+        builder.enable_all().thread_name("ringlog-bucket").build().map_err(OpenError::Thread)?;
     let (sender, mut requests) = mpsc::unbounded_channel::<(Request, Done)>();
     let serve = async move {
         while let Some((request, done)) = requests.recv().await {
@@ -83,7 +83,7 @@ pub(crate) fn open(
         // The library logs each retry, which would flood the log during an outage.
         tracing::dispatcher::with_default(&Dispatch::none(), || runtime.block_on(serve));
     };
-    thread::Builder::new().name("ringlog-bucket".into()).spawn(run).map_err(failed)?;
+    thread::Builder::new().name("ringlog-bucket".into()).spawn(run).map_err(OpenError::Thread)?;
     Ok(Arc::new(CloudStore(sender)))
 }
 
@@ -102,7 +102,7 @@ fn is_plain_name(name: &str) -> bool {
 }
 
 /// Refuses the values that cannot be a part of an HTTP request. `object_store` panics on those.
-fn check_variable(name: &str, value: &str) -> Result<(), String> {
+fn check_variable(name: &str, value: &str) -> Result<(), OpenError> {
     let is_url = || {
         let is_http =
             |url: Url| matches!(url.scheme(), "http" | "https") && url.password().is_none();
@@ -112,17 +112,17 @@ fn check_variable(name: &str, value: &str) -> Result<(), String> {
     };
     let is_header = name.ends_with("_TOKEN") || name.ends_with("_KEY_ID");
     if (name.contains("_ENDPOINT") || name.ends_with("_BASE_URL")) && !is_url() {
-        Err(format!("{name} must be a URL without a password, such as https://example.com:9000"))
+        Err(OpenError::Endpoint { name: name.into() })
     } else if name.ends_with("_REGION") && !is_plain_name(value) {
-        Err(format!("{name} must be the name of a region, such as eu-west-1"))
+        Err(OpenError::Region { name: name.into() })
     } else if is_header && !value.chars().all(|it| it.is_ascii_graphic() || it == ' ') {
-        Err(format!("{name} has a line break or another character that HTTP does not allow"))
+        Err(OpenError::HeaderValue { name: name.into() })
     } else {
         Ok(())
     }
 }
 
-fn s3(bucket: &str, variables: &BTreeMap<String, String>) -> Result<AmazonS3Builder, String> {
+fn s3(bucket: &str, variables: &BTreeMap<String, String>) -> Result<AmazonS3Builder, OpenError> {
     // Every object has checksums of our own, and TLS protects the transfer.
     let mut builder = AmazonS3Builder::new().with_unsigned_payload(true).with_retry(RETRIES);
     // These are the words that `object_store` takes for true.
@@ -133,7 +133,7 @@ fn s3(bucket: &str, variables: &BTreeMap<String, String>) -> Result<AmazonS3Buil
         let Ok(key) = name.to_lowercase().parse() else { continue };
         check_variable(name, value)?;
         if name.starts_with("AWS_ENDPOINT") && value.starts_with("http:") && !allows_http {
-            return Err(format!("{name} has no TLS. Use https://, or set AWS_ALLOW_HTTP=true"));
+            return Err(OpenError::EndpointWithoutTls { name: name.into() });
         }
         builder = builder.with_config(key, value);
     }
@@ -143,7 +143,7 @@ fn s3(bucket: &str, variables: &BTreeMap<String, String>) -> Result<AmazonS3Buil
 fn gcs(
     bucket: &str,
     variables: &BTreeMap<String, String>,
-) -> Result<GoogleCloudStorageBuilder, String> {
+) -> Result<GoogleCloudStorageBuilder, OpenError> {
     let mut builder = GoogleCloudStorageBuilder::new().with_retry(RETRIES);
     for (name, value) in variables_of(variables, "GOOGLE_") {
         let Ok(key) = name.to_lowercase().parse() else { continue };
@@ -155,7 +155,7 @@ fn gcs(
 
 /// Explains why a client for GCS cannot be built. The library's text is left out, because it
 /// quotes a key that was given in place of a path, or that has the wrong form.
-fn gcs_failed(error: &Error, variables: &BTreeMap<String, String>) -> String {
+fn gcs_failed(error: &Error, variables: &BTreeMap<String, String>) -> OpenError {
     let mut causes = iter::successors(error.source(), |&cause| cause.source());
     let why = match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
         Some(error) => format!("Google's credentials cannot be read ({})", error.kind()),
@@ -163,10 +163,10 @@ fn gcs_failed(error: &Error, variables: &BTreeMap<String, String>) -> String {
     };
     let names = variables_of(variables, "GOOGLE_").map(|(name, _)| name);
     let places = Vec::from_iter(names.chain(["the default credentials of gcloud"])).join(", ");
-    format!(
+    OpenError::Client(format!(
         "{why}. Check {places}. Only GOOGLE_SERVICE_ACCOUNT_KEY takes a key's JSON; the other \
          variables for credentials take the path of its file"
-    )
+    ))
 }
 
 /// The values of the variables that no error may quote.
@@ -222,22 +222,22 @@ impl Client {
         is_gcs: bool,
         place: &str,
         variables: &BTreeMap<String, String>,
-    ) -> Result<Client, String> {
+    ) -> Result<Client, OpenError> {
         let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
         if !is_plain_name(bucket) {
-            return Err("a bucket's name has only letters, digits, dots, dashes and underscores. \
-                        Credentials and an endpoint belong into environment variables"
-                .into());
+            return Err(OpenError::BucketName);
         }
         let prefix = match Path::parse(prefix) {
             Ok(path) if path.as_ref().is_empty() => String::new(),
             Ok(path) if !prefix.contains(['?', '#']) => format!("{path}/"),
             _ => {
-                return Err("a prefix must not have `//`, `.` or `..` as a part, `?` or `#`".into());
+                return Err(OpenError::Prefix);
             }
         };
         let secrets = Secrets::among(variables);
-        let failed = |error: Error| secrets.hide(&format_args!("{error} ({})", cause(&error)));
+        let failed = |error: Error| {
+            OpenError::Client(secrets.hide(&format_args!("{error} ({})", cause(&error))))
+        };
         let store: Box<dyn ObjectStore> = if is_gcs {
             Box::new(gcs(bucket, variables)?.build().map_err(|it| gcs_failed(&it, variables))?)
         } else {

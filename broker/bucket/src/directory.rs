@@ -31,7 +31,7 @@ use ringlog_partition::tier::layout;
 use ringlog_shard::uring;
 use rustix::fs::OFlags;
 
-use crate::{Done, Store};
+use crate::{Done, OpenError, Store};
 
 /// How many requests run at a time.
 const THREADS: usize = 8;
@@ -59,7 +59,7 @@ impl Store for DirectoryStore {
 }
 
 /// Starts the threads, which end with the store.
-pub(crate) fn open(root: PathBuf) -> Result<Arc<dyn Store>, String> {
+pub(crate) fn open(root: PathBuf) -> Result<Arc<dyn Store>, OpenError> {
     let (sender, requests) = mpsc::channel::<(Request, Done)>();
     let requests = Arc::new(Mutex::new(requests));
     for _ in 0..THREADS {
@@ -73,7 +73,7 @@ pub(crate) fn open(root: PathBuf) -> Result<Arc<dyn Store>, String> {
             }
         };
         let spawned = thread::Builder::new().name("ringlog-bucket".into()).spawn(run);
-        spawned.map_err(|error| format!("a thread cannot be started: {error}"))?;
+        spawned.map_err(OpenError::Thread)?;
     }
     Ok(Arc::new(DirectoryStore(sender)))
 }

@@ -18,7 +18,6 @@ use ringlog_partition::tier::bucket::{Answer, BucketError, Request};
 /// socket or a file, so the broker reserves that many file descriptors.
 pub const REQUESTS_MAX: usize = 128;
 
-const FORMS: &str = "expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY";
 /// These enclose a server's own words in an error. Those words have no double quotes.
 const MESSAGE_START: &str = " (message: \"";
 const MESSAGE_END: &str = "\")";
@@ -33,17 +32,53 @@ pub trait Store: Debug + Send + Sync {
     fn send(&self, request: Request, done: Done);
 }
 
+/// Why a bucket cannot be opened. A `name` is that of an environment variable.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "each message describes its variant")]
+pub enum OpenError {
+    #[error("expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY")]
+    UnknownScheme,
+    #[error("a directory needs an absolute path, as in file:///mnt/a")]
+    RelativePath,
+    #[error(
+        "this build of Ringlog lacks the Cargo feature `cloud`, which {scheme}:// needs. Build it \
+         with the default features, or use file:///DIRECTORY"
+    )]
+    NotBuiltIn { scheme: String },
+    #[error(
+        "a bucket's name has only letters, digits, dots, dashes and underscores. Credentials and \
+         an endpoint belong into environment variables"
+    )]
+    BucketName,
+    #[error("a prefix must not have `//`, `.` or `..` as a part, `?` or `#`")]
+    Prefix,
+    #[error("{name} must be a URL without a password, such as https://example.com:9000")]
+    Endpoint { name: String },
+    #[error("{name} has no TLS. Use https://, or set AWS_ALLOW_HTTP=true")]
+    EndpointWithoutTls { name: String },
+    #[error("{name} must be the name of a region, such as eu-west-1")]
+    Region { name: String },
+    #[error("{name} has a line break or another character that HTTP does not allow")]
+    HeaderValue { name: String },
+    /// The cloud's client has refused its settings. Its own error may quote a secret, so only a
+    /// cleaned text is kept.
+    #[error("{0}")]
+    Client(String),
+    #[error("a thread cannot be started: {0}")]
+    Thread(std::io::Error),
+}
+
 /// Starts the threads of the store that `url` names, without a request to it. `variables` is the
 /// process's environment, which has the credentials.
 ///
 /// # Errors
 /// The URL or a variable is malformed. The message quotes no secret.
-pub fn open(url: &str, variables: &BTreeMap<String, String>) -> Result<Arc<dyn Store>, String> {
+pub fn open(url: &str, variables: &BTreeMap<String, String>) -> Result<Arc<dyn Store>, OpenError> {
     match url.split_once("://") {
         Some(("file", path)) if path.starts_with('/') => directory::open(path.into()),
-        Some(("file", _)) => Err("a directory needs an absolute path, as in file:///mnt/a".into()),
+        Some(("file", _)) => Err(OpenError::RelativePath),
         Some((scheme @ ("s3" | "gs"), place)) => open_cloud(scheme, place, variables),
-        _ => Err(FORMS.into()),
+        _ => Err(OpenError::UnknownScheme),
     }
 }
 
@@ -55,11 +90,8 @@ fn open_cloud(
     scheme: &str,
     _: &str,
     _: &BTreeMap<String, String>,
-) -> Result<Arc<dyn Store>, String> {
-    Err(format!(
-        "this build of Ringlog lacks the Cargo feature `cloud`, which {scheme}:// needs. Build it \
-         with the default features, or use file:///DIRECTORY"
-    ))
+) -> Result<Arc<dyn Store>, OpenError> {
+    Err(OpenError::NotBuiltIn { scheme: scheme.into() })
 }
 
 /// Sends a request and waits for its answer. This is for commands, and never for a shard.

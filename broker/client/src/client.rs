@@ -148,7 +148,7 @@ impl Client {
 
     /// A connection to the only address of `broker`.
     pub(crate) fn connect_to(broker: Bootstrap) -> Result<Client> {
-        let stream = open(&broker).map_err(|why| cannot_connect(why).about(&broker.addresses))?;
+        let stream = open(&broker).map_err(|error| error.about(&broker.addresses))?;
         let connection = Connection::new(stream, &broker.client_id);
         let mut client = Client { connection, broker, state: State::Usable };
         let code = client.connection.ask_versions(0).map_err(|error| {
@@ -251,15 +251,16 @@ impl Client {
     }
 }
 
-fn open(broker: &Bootstrap) -> std::result::Result<Stream<TcpStream>, String> {
+fn open(broker: &Bootstrap) -> Result<Stream<TcpStream>> {
     let Bootstrap { addresses: address, timeout, tls, shortcut, .. } = broker;
     let found = match shortcut {
         Some((advertised, socket)) if advertised == address => Ok(vec![*socket].into_iter()),
         _ => address.to_socket_addrs(),
     };
-    let found = found.map_err(|error| format!("expected HOST:PORT of a broker: {error}"))?;
+    let found = found
+        .map_err(|error| cannot_connect(format!("expected HOST:PORT of a broker: {error}")))?;
     open_stream(found.as_slice(), address, tls.as_ref(), *timeout)
-        .map_err(|error| error.to_string())
+        .map_err(|error| cannot_connect(error.to_string()))
 }
 
 fn cannot_connect(why: String) -> Error {

@@ -255,7 +255,7 @@ impl Consumer {
             indexes.rotate_left(first);
             let may_wait = self.is_idle && !delivery.has_moved;
             let wait = if may_wait { wait } else { Duration::ZERO };
-            let answer = self.fetch(admin, (leader, &indexes), wait, &mut delivery);
+            let answer = self.fetch(admin, leader, &indexes, wait, &mut delivery);
             match answer {
                 Ok(answer) => codes.extend(answer),
                 Err(error) => failures.push(error),
@@ -276,7 +276,8 @@ impl Consumer {
     fn fetch(
         &mut self,
         admin: &mut Admin,
-        (leader, indexes): (i32, &[i32]),
+        leader: i32,
+        indexes: &[i32],
         wait: Duration,
         delivery: &mut Delivery<'_>,
     ) -> Result<BTreeMap<i32, ErrorCode>> {

@@ -34,7 +34,8 @@ pub enum ErrorKind {
 }
 
 /// A failure, with a message that says what to do where that is known.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
+#[error("{message}")]
 pub struct Error {
     /// The kind of the failure.
     pub kind: ErrorKind,
@@ -169,14 +170,6 @@ fn kind_of(code: ErrorCode) -> ErrorKind {
         _ => ErrorKind::Refused,
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl From<String> for Error {
     fn from(message: String) -> Error {

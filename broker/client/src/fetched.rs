@@ -153,7 +153,7 @@ impl Delivery<'_> {
                 Ok(header) => match self.outcome(&mut aborted, header) {
                     _ if header.is_control() => Ok(()),
                     Some(_) if self.read_committed => Ok(()),
-                    outcome => self.batch(&mut body, (header, outcome), index, cursor),
+                    outcome => self.batch(&mut body, header, outcome, index, cursor),
                 },
                 Err(error) => Err(invalid_data(error)),
             };
@@ -206,7 +206,8 @@ impl Delivery<'_> {
     fn batch(
         &mut self,
         body: &mut dyn BufRead,
-        (header, transaction): (&BatchHeader, Option<Uncommitted>),
+        header: &BatchHeader,
+        transaction: Option<Uncommitted>,
         partition: i32,
         cursor: &mut Cursor,
     ) -> io::Result<()> {

@@ -46,7 +46,7 @@ pub use self::error::{Error, ErrorKind, Result, check};
 pub use self::group::{Group, GroupPartition, GroupSummary, Member, Reader, Tasks};
 pub use self::handle::{Admin, now, wall_ms};
 pub use self::health::Health;
-pub use self::message::{Decoded, Header, Message, Payload, Uncommitted};
+pub use self::message::{Decoded, Header, Message, Payload, Uncommitted, Undecodable};
 pub use self::producer::{Identity, NewMessage, Producer, Written};
 pub use self::reset::{ResetPartition, ResetPlan, ResetTarget, Selection};
 pub use self::security::Security;

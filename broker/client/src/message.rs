@@ -75,17 +75,22 @@ pub struct Payload {
     pub size: usize,
     /// What the schema that the bytes name has made of them, or why it has failed. The crate
     /// `ringlog-schemas` sets this.
-    pub decoded: Option<Result<Decoded, String>>,
+    pub decoded: Option<Result<Decoded, Undecodable>>,
 }
 
 /// A payload that was decoded with its schema.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decoded {
     /// Names the schema, such as `Avro schema 12`.
     pub schema: String,
     /// The content as one line of JSON.
     pub json: String,
 }
+
+/// Why the schema that a payload names cannot decode it. The text is shown beside the payload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{0}")]
+pub struct Undecodable(pub String);
 
 impl Payload {
     /// Whether bytes are missing at the end.

@@ -205,21 +205,25 @@ pub fn offset_commit(
     OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() }
 }
 
-/// Asks for a group's committed offset in one topic and partition, or for all its offsets.
-pub fn offset_fetch(group: &str, partition: Option<(&str, i32)>) -> OffsetFetchRequest {
-    // Version 8 has moved the topics into a list of groups.
-    let old = |(name, partition_indexes)| vec![OffsetFetchRequestTopic { name, partition_indexes }];
-    let new = |(name, partition_indexes)| {
-        vec![OffsetFetchRequestTopics { name, partition_indexes, topic_id: Uuid::ZERO }]
-    };
-    let asked = partition.map(|(topic, index)| (topic.to_string(), vec![index]));
-    let group_id = group.into();
-    let topics = asked.clone().map(new);
-    let groups = vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }];
-    OffsetFetchRequest {
+/// Asks for all offsets of a group.
+pub fn offset_fetch(group: &str) -> OffsetFetchRequest {
+    let groups = vec![OffsetFetchRequestGroup {
         group_id: group.into(),
-        topics: asked.map(old),
-        groups,
-        require_stable: false,
-    }
+        topics: None,
+        ..Default::default()
+    }];
+    OffsetFetchRequest { group_id: group.into(), topics: None, groups, require_stable: false }
+}
+
+/// Like [`offset_fetch`], for one partition. It names the topic, and does not give its id.
+pub fn offset_fetch_of(group: &str, topic: &str, index: i32) -> OffsetFetchRequest {
+    let mut request = offset_fetch(group);
+    request.topics =
+        Some(vec![OffsetFetchRequestTopic { name: topic.into(), partition_indexes: vec![index] }]);
+    request.groups[0].topics = Some(vec![OffsetFetchRequestTopics {
+        name: topic.into(),
+        partition_indexes: vec![index],
+        topic_id: Uuid::ZERO,
+    }]);
+    request
 }

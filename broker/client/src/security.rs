@@ -1,10 +1,13 @@
 //! How a client reaches a secured listener: `--command-config`.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use ringlog_shard::tls::ClientTls;
 use ringlog_wire::sasl::login::Credentials;
 use ringlog_wire::security::ClientProperties;
+
+use crate::error::{Error, Result};
 
 /// What protects a connection. The default is Kafka's PLAINTEXT.
 #[derive(Clone, Debug, Default)]
@@ -21,13 +24,17 @@ impl Security {
     /// # Errors
     /// The file or a store that it names cannot be used.
     #[allow(clippy::disallowed_methods, reason = "a client runs no shard")]
-    pub fn read(path: &str, warn: impl FnOnce(String)) -> Result<Security, String> {
-        let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-        let file = ClientProperties::parse(&bytes, |path| std::fs::read(path))?;
+    pub fn read(path: &str, warn: impl FnOnce(String)) -> Result<Security> {
+        let bytes = std::fs::read(path).map_err(invalid)?;
+        let file = ClientProperties::parse(&bytes, |path| std::fs::read(path)).map_err(invalid)?;
         if let Some(warning) = file.warning() {
             warn(warning);
         }
         let tls = file.protocol.has_tls().then(|| ClientTls::from_settings(&|name| file.get(name)));
-        Ok(Security { tls: tls.transpose()?, credentials: file.credentials })
+        Ok(Security { tls: tls.transpose().map_err(invalid)?, credentials: file.credentials })
     }
+}
+
+fn invalid(why: impl Display) -> Error {
+    Error::invalid(why.to_string())
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
 use ringlog_wire::Uuid;
 
+use crate::error::invalid;
 use crate::origin::{Given, Level, Origin, Report};
 use crate::sources::{Sources, overrides};
 use crate::volumes;
@@ -43,8 +44,8 @@ pub(crate) fn resolve(sources: &Sources, report: &mut Report) -> Directories {
     let lost = sources.option("--lost-dirs", sources.flags.lost_dirs.as_ref());
     let lost = lost.and_then(|given| {
         let id =
-            |it: &str| it.parse().map_err(|_| format!("expected a directory.id, found {it:?}"));
-        report.check(given.origin.clone(), given.items().map(id).collect())
+            |it: &str| it.parse().map_err(|_| invalid!("expected a directory.id, found {it:?}"));
+        report.check(given.origin.clone(), given.items().map(id).collect::<Result<_, _>>())
     });
     Directories { data_dir, log_dirs, lost: lost.unwrap_or_default(), origin }
 }

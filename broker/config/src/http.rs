@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ringlog_wire::sasl::Secret;
 
+use crate::error::{InvalidValue, invalid};
 use crate::flags::ConsoleFlag;
 use crate::listeners;
 use crate::listeners::{Listener, ListenerId};
@@ -83,7 +84,8 @@ pub(crate) fn resolve(
     sources: &Sources,
     listeners: &[Listener],
     inter_broker: &str,
-    (tls, has_authorizer): (&Tls, bool),
+    tls: &Tls,
+    has_authorizer: bool,
     report: &mut Report,
 ) -> (Option<HttpListen>, ConsoleConfig) {
     let Sources { flags, origins, .. } = sources;
@@ -115,7 +117,7 @@ pub(crate) fn resolve(
     let access = match flag {
         ConsoleFlag::Off => Ok(ConsoleAccess::Off),
         _ if listeners.is_empty() => Ok(ConsoleAccess::Closed(NO_BROKER)),
-        _ => access(flag, why_not_open, &usable, inter_broker).map_err(String::from),
+        _ => access(flag, why_not_open, &usable, inter_broker),
     };
     let access = report.check(origins.of("--console"), access).unwrap_or(ConsoleAccess::Off);
     let is_chosen = flag != ConsoleFlag::Auto || flags.console_listener.is_some();
@@ -148,7 +150,7 @@ fn registry(sources: &Sources, report: &mut Report) -> Option<Secret> {
     Some(url.into())
 }
 
-fn listen(text: Option<&str>, has_tls: bool) -> Result<Option<HttpListen>, String> {
+fn listen(text: Option<&str>, has_tls: bool) -> Result<Option<HttpListen>, InvalidValue> {
     let Some(text) = text else {
         return Ok(Some(HttpListen { address: LISTEN_DEFAULT, is_explicit: false, has_tls }));
     };
@@ -157,7 +159,7 @@ fn listen(text: Option<&str>, has_tls: bool) -> Result<Option<HttpListen>, Strin
     }
     let with_host = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.into() };
     let address = listeners::look_up(with_host).map_err(|why| {
-        format!("expected HOST:PORT such as {LISTEN_DEFAULT}, or none, found {text:?}: {why}")
+        invalid!("expected HOST:PORT such as {LISTEN_DEFAULT}, or none, found {text:?}: {why}")
     })?;
     Ok(Some(HttpListen { address, is_explicit: true, has_tls }))
 }

@@ -8,6 +8,7 @@
 pub mod cluster;
 mod directory;
 mod environment;
+mod error;
 mod file;
 mod flags;
 mod http;
@@ -43,6 +44,8 @@ use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
 use self::cluster::ControllerConfig;
+use self::error::invalid;
+pub use self::error::{ConfigError, InvalidValue};
 pub use self::flags::{
     ConsoleFlag, DurabilityFlag, FetchPath, Flags, Io, IoBackend, LogFormat, Replication,
 };
@@ -167,12 +170,12 @@ pub struct Machine {
 impl Machine {
     /// The bytes of `--memory`. The cache will fill this memory, so a value above the machine's
     /// memory is refused.
-    fn memory(&self, flag: Option<&str>) -> Result<u64, String> {
+    fn memory(&self, flag: Option<&str>) -> Result<u64, InvalidValue> {
         let default = (self.memory_bytes / 4).max(MEMORY_PER_SHARD_MIN);
         let bytes = flag.map_or(Ok(default), parse_bytes)?;
         if bytes > self.memory_bytes {
             let least = format!("the minimum of {} MiB", default >> 20);
-            return Err(format!(
+            return Err(invalid!(
                 "{} is more than the {} MiB of this machine or control group",
                 flag.unwrap_or(&least),
                 self.memory_bytes >> 20
@@ -401,7 +404,7 @@ impl Config {
     ///
     /// # Errors
     /// As [`Config::from_sources`].
-    pub fn resolve(flags: Flags, weaker: Flags, machine: &Machine) -> Result<Config, String> {
+    pub fn resolve(flags: Flags, weaker: Flags, machine: &Machine) -> Result<Config, ConfigError> {
         let mut sources = Sources::default();
         sources.add_flags(flags.or(weaker));
         Config::from_sources(sources, machine)
@@ -411,7 +414,7 @@ impl Config {
     ///
     /// # Errors
     /// One line for each problem: where the value was given, what is wrong, and what to do.
-    pub fn from_sources(mut sources: Sources, machine: &Machine) -> Result<Config, String> {
+    pub fn from_sources(mut sources: Sources, machine: &Machine) -> Result<Config, ConfigError> {
         let mut report = std::mem::take(&mut sources.report);
         providers::resolve(&mut sources, &mut report);
         let node_id = role::node_id(&sources, &mut report);
@@ -421,9 +424,15 @@ impl Config {
         let tls =
             tls::resolve(&sources, &listeners, &mut cluster, controller.as_mut(), &mut report);
         let authorizer = Authorizer::configured(&defaults).map(Arc::new);
-        let security = (&tls, authorizer.is_some());
-        let (http_listen, console) =
-            http::resolve(&sources, &listeners, &cluster.listener, security, &mut report);
+        let has_authorizer = authorizer.is_some();
+        let (http_listen, console) = http::resolve(
+            &sources,
+            &listeners,
+            &cluster.listener,
+            &tls,
+            has_authorizer,
+            &mut report,
+        );
         let logins = sasl::resolve(&sources, &listeners, controller.as_ref(), &mut report);
         let directories = directory::resolve(&sources, &mut report);
         let cluster_id = cluster::id(&sources, &mut report);
@@ -446,7 +455,7 @@ impl Config {
         let coalesce = coalesce_time(flags.coalesce_micros);
         let coalesce = report.check(origins.of("--coalesce-micros"), coalesce).unwrap_or_default();
         if !report.problems.is_empty() {
-            return Err(report.problems.join("\n"));
+            return Err(ConfigError { problems: report.problems });
         }
         if let Some(origin) = directories.origin {
             origins.set("--data-dir", origin);
@@ -549,7 +558,7 @@ impl Config {
     ///
     /// # Errors
     /// The broker has too little memory for such batches. The message says what would work.
-    pub fn check_batch_limit(&self, name: &str, value: &str) -> Result<(), String> {
+    pub fn check_batch_limit(&self, name: &str, value: &str) -> Result<(), InvalidValue> {
         // Dividing the memory among the shards has dropped a remainder.
         let memory = (self.memory_per_shard * self.shards as u64).next_multiple_of(1 << 10);
         memory::check_batch_limit(&self.defaults, memory, name, value)
@@ -561,17 +570,19 @@ impl Config {
     }
 }
 
-fn coalesce_time(micros: Option<u64>) -> Result<Duration, String> {
+fn coalesce_time(micros: Option<u64>) -> Result<Duration, InvalidValue> {
     match micros.unwrap_or(0) {
         micros @ ..=COALESCE_MICROS_MAX => Ok(Duration::from_micros(micros)),
-        micros => Err(format!("expected 0 to {COALESCE_MICROS_MAX} microseconds, found {micros}")),
+        micros => Err(invalid!("expected 0 to {COALESCE_MICROS_MAX} microseconds, found {micros}")),
     }
 }
 
-fn parse_cpus(text: &str, allowed: &[usize]) -> Result<Vec<usize>, String> {
+fn parse_cpus(text: &str, allowed: &[usize]) -> Result<Vec<usize>, InvalidValue> {
     let cpus = parse_list(text)?;
     match cpus.iter().find(|cpu| !allowed.contains(cpu)) {
-        Some(cpu) => Err(format!("this process may only run on the CPUs {allowed:?}, found {cpu}")),
+        Some(cpu) => {
+            Err(invalid!("this process may only run on the CPUs {allowed:?}, found {cpu}"))
+        }
         None => Ok(cpus),
     }
 }
@@ -580,19 +591,19 @@ fn parse_cpus(text: &str, allowed: &[usize]) -> Result<Vec<usize>, String> {
 ///
 /// # Errors
 /// The text is not such a list. The message shows what was found.
-pub fn parse_list(text: &str) -> Result<Vec<usize>, String> {
+pub fn parse_list(text: &str) -> Result<Vec<usize>, InvalidValue> {
     let mut cpus = Vec::new();
     for part in text.split(',') {
         let (low, high) = part.split_once('-').unwrap_or((part, part));
         let parse = |s: &str| {
             s.trim()
                 .parse::<usize>()
-                .map_err(|_| format!("expected a list such as 0,2,4-7, or none, found {text:?}"))
+                .map_err(|_| invalid!("expected a list such as 0,2,4-7, or none, found {text:?}"))
         };
         let low = parse(low)?;
         let high = parse(high)?;
         if low > high || high >= 1 << 16 {
-            return Err(format!("expected a range from low to high, found {part:?}"));
+            return Err(invalid!("expected a range from low to high, found {part:?}"));
         }
         cpus.extend(low..=high);
     }
@@ -602,8 +613,8 @@ pub fn parse_list(text: &str) -> Result<Vec<usize>, String> {
 }
 
 /// Reads `512M`, `4G`, `1Gi`, `1073741824`. All units are powers of 1024.
-pub fn parse_bytes(text: &str) -> Result<u64, String> {
-    let malformed = || format!("expected a size such as 512M or 4G, found {text:?}");
+pub fn parse_bytes(text: &str) -> Result<u64, InvalidValue> {
+    let malformed = || invalid!("expected a size such as 512M or 4G, found {text:?}");
     let upper = text.trim().to_ascii_uppercase();
     let digits_end = upper.find(|c: char| !c.is_ascii_digit()).unwrap_or(upper.len());
     let (digits, unit) = upper.split_at(digits_end);
@@ -619,12 +630,12 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
 }
 
 /// The size of one journal. Its records stay in memory too, so the default follows the memory.
-fn journal_bytes(given: Option<&str>, memory_per_dir: u64) -> Result<u64, String> {
+fn journal_bytes(given: Option<&str>, memory_per_dir: u64) -> Result<u64, InvalidValue> {
     let bytes = given.map_or(Ok((memory_per_dir / 4).min(256 << 20)), parse_bytes)?;
     if bytes == 0 || (64 << 10..=1 << 30).contains(&bytes) {
         Ok(bytes.next_multiple_of(ringlog_storage::BLOCK_BYTES))
     } else {
-        Err(format!("expected 0, or 64K to 1G, found {bytes} bytes"))
+        Err(invalid!("expected 0, or 64K to 1G, found {bytes} bytes"))
     }
 }
 
@@ -636,7 +647,7 @@ mod tests {
         Machine { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 8 << 30 }
     }
 
-    fn resolve(flags: Flags) -> Result<Config, String> {
+    fn resolve(flags: Flags) -> Result<Config, ConfigError> {
         Config::resolve(flags, Flags::default(), &machine())
     }
 
@@ -655,7 +666,9 @@ mod tests {
         assert_eq!(named.address.to_string(), "127.0.0.1:19092");
         assert_eq!(named.advertised.host, "localhost");
         assert_eq!(on("[::1]:9092").unwrap().listeners[0].advertised.host, "::1");
-        assert!(on("localhost").unwrap_err().starts_with("--listen: expected HOST:PORT"));
+        assert!(
+            on("localhost").unwrap_err().to_string().starts_with("--listen: expected HOST:PORT")
+        );
     }
 
     #[test]
@@ -744,7 +757,9 @@ mod tests {
             Flags { shards: Some(8), ..Flags::default() },
             Flags { cpus: Some("0-7".into()), ..Flags::default() },
         ] {
-            assert!(on(600, flags).unwrap_err().ends_with("--memory 256M, or --shards 4"));
+            assert!(
+                on(600, flags).unwrap_err().to_string().ends_with("--memory 256M, or --shards 4")
+            );
         }
     }
 
@@ -755,7 +770,7 @@ mod tests {
             resolve(Flags { memory: Some(memory.into()), shards: Some(3), set, ..Flags::default() })
         };
         let unlimited = "message.max.bytes=2147483647";
-        assert!(with("199M", unlimited).unwrap_err().ends_with("--memory 200M"));
+        assert!(with("199M", unlimited).unwrap_err().to_string().ends_with("--memory 200M"));
         let enough = with("200M", unlimited).unwrap();
         assert_eq!(enough.check_batch_limit("max.message.bytes", "2147483647"), Ok(()));
         let window = "replica.fetch.response.max.bytes=10485760";
@@ -773,7 +788,10 @@ mod tests {
             })
         };
         for host in ["broker:9092", "PLAINTEXT://broker", "[::1]:5"] {
-            assert!(of(host, None).unwrap_err().contains("--advertised-port"), "{host}");
+            assert!(
+                of(host, None).unwrap_err().to_string().contains("--advertised-port"),
+                "{host}"
+            );
         }
         let port = |port| of("::1", port).unwrap().listeners[0].advertised.port;
         assert_eq!((port(None), port(Some(29_092))), (9092, 29_092));
@@ -788,7 +806,7 @@ mod tests {
 
     #[test]
     fn errors_say_what_to_do() {
-        let err = |flags| resolve(flags).unwrap_err();
+        let err = |flags| resolve(flags).unwrap_err().to_string();
         let any = "0.0.0.0:9092".parse().ok();
         assert!(err(Flags { listen: any, ..Flags::default() }).contains("--advertised-host"));
         assert!(err(Flags { cpus: Some("9".into()), ..Flags::default() }).contains("found 9"));

@@ -5,12 +5,14 @@
 //! for.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
 use ringlog_wire::Address;
 use ringlog_wire::security::SecurityProtocol;
 
 use crate::cluster::ControllerConfig;
+use crate::error::{InvalidValue, invalid};
 use crate::origin::{Given, Level, Origin, Report};
 use crate::sources::{Network, Sources, overrides};
 
@@ -224,21 +226,21 @@ fn is_wildcard(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
 }
 
-fn bind_address(address: &Address, network: &Network) -> Result<SocketAddr, String> {
+fn bind_address(address: &Address, network: &Network) -> Result<SocketAddr, InvalidValue> {
     match (address.host.as_str(), network.has_ipv6) {
         // Java binds 0.0.0.0 to both kinds of address.
         ("" | "0.0.0.0", true) => Ok((Ipv6Addr::UNSPECIFIED, address.port).into()),
         ("", false) => Ok((Ipv4Addr::UNSPECIFIED, address.port).into()),
         (host, _) => look_up((host, address.port))
-            .map_err(|why| format!("the host {host} cannot be looked up: {why}")),
+            .map_err(|why| invalid!("the host {host} cannot be looked up: {why}")),
     }
 }
 
 /// The address of a host and a port. Of a name's addresses the first IPv4 address is taken, as by
 /// Kafka.
-pub(crate) fn look_up(address: impl ToSocketAddrs) -> Result<SocketAddr, String> {
-    let addresses = address.to_socket_addrs().map_err(|error| error.to_string())?;
-    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| "it has no address".into())
+pub(crate) fn look_up(address: impl ToSocketAddrs) -> io::Result<SocketAddr> {
+    let addresses = address.to_socket_addrs()?;
+    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| io::Error::other("it has no address"))
 }
 
 /// Whether two listeners would accept the same connections.

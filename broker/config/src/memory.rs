@@ -4,6 +4,7 @@
 use ringlog_metadata::config_value::trim;
 use ringlog_metadata::defaults::BrokerDefaults;
 
+use crate::error::{InvalidValue, invalid};
 use crate::origin::Report;
 use crate::sources::Sources;
 
@@ -20,13 +21,13 @@ fn option_for(bytes: u64) -> String {
 }
 
 /// Divides `memory` bytes among the shards.
-pub(crate) fn per_shard(memory: u64, shards: usize) -> Result<u64, String> {
+pub(crate) fn per_shard(memory: u64, shards: usize) -> Result<u64, InvalidValue> {
     let alternative = match memory / MEMORY_PER_SHARD_MIN {
         fitting if fitting >= shards as u64 => return Ok(memory / shards as u64),
         0 => String::new(),
         fitting => format!(", or --shards {fitting}"),
     };
-    Err(format!(
+    Err(invalid!(
         "{} MiB is too little, because each shard needs {} MiB. Give {}{alternative}",
         memory >> 20,
         MEMORY_PER_SHARD_MIN >> 20,
@@ -41,13 +42,13 @@ pub(crate) fn check_batch_limit(
     memory: u64,
     name: &str,
     value: &str,
-) -> Result<(), String> {
+) -> Result<(), InvalidValue> {
     let limit = trim(value).parse::<i32>().unwrap_or(0).max(0) as u64;
     let needed = 2 * limit.min(defaults.socket_request_max_bytes as u64);
     if needed <= memory {
         return Ok(());
     }
-    Err(format!(
+    Err(invalid!(
         "{name}={limit} needs more than the broker's {} MiB of memory. Set it to at most {}, or \
          start the broker with {}",
         memory >> 20,

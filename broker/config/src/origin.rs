@@ -120,7 +120,7 @@ impl Report {
     }
 
     /// Returns the value of `result`, or notes its error as a problem at `place`.
-    pub fn check<T>(&mut self, place: impl Display, result: Result<T, String>) -> Option<T> {
+    pub fn check<T>(&mut self, place: impl Display, result: Result<T, impl Display>) -> Option<T> {
         result.map_err(|why| self.problem(place, why)).ok()
     }
 }

@@ -7,6 +7,7 @@ use ringlog_wire::sasl::login::Credentials;
 use ringlog_wire::sasl::{Mechanism, Secret};
 
 use crate::cluster::ClusterConfig;
+use crate::error::{InvalidValue, invalid};
 use crate::listeners::{controller_name, protocol_of};
 use crate::origin::Report;
 use crate::sasl::login_module;
@@ -59,7 +60,7 @@ fn credentials(
     };
     let lower = [listener, mechanism.name()].map(str::to_lowercase).join(".");
     let credentials = login_module(sources, listener, mechanism, report)
-        .ok_or("this must give the username and password with which nodes log in".to_string())
-        .and_then(|module| Credentials::of_module(mechanism, &module));
+        .ok_or_else(|| invalid!("this must give the username and password with which nodes log in"))
+        .and_then(|module| Credentials::of_module(mechanism, &module).map_err(InvalidValue::new));
     report.check(format!("listener.name.{lower}.sasl.jaas.config"), credentials).map(Arc::new)
 }

@@ -10,6 +10,7 @@ use std::path::{Component, Path};
 use regex::Regex;
 use ringlog_wire::properties;
 
+use crate::error::{InvalidValue, invalid};
 use crate::origin::Report;
 use crate::sources::Sources;
 
@@ -80,7 +81,7 @@ fn substitute(
     sources: &Sources,
     kinds: &BTreeMap<String, Kind>,
     mut rest: &str,
-) -> Result<String, String> {
+) -> Result<String, InvalidValue> {
     let mut out = String::new();
     while let Some((before, opened)) = rest.split_once("${") {
         out.push_str(before);
@@ -94,40 +95,44 @@ fn substitute(
             continue;
         };
         let value = look_up(sources, name, kind, place);
-        out.push_str(&value.map_err(|why| format!("${{{name}:{place}}}: {why}"))?);
+        out.push_str(&value.map_err(|why| invalid!("${{{name}:{place}}}: {why}"))?);
         rest = after;
     }
     Ok(out + rest)
 }
 
 #[allow(clippy::disallowed_methods, reason = "the files are read before there is a shard")]
-fn look_up(sources: &Sources, name: &str, kind: Kind, place: &str) -> Result<String, String> {
+fn look_up(sources: &Sources, name: &str, kind: Kind, place: &str) -> Result<String, InvalidValue> {
     let parameter = |key: &str| sources.setting(&format!("{PROVIDERS}.{name}.param.{key}"));
     let (path, key) = place.split_once(':').unwrap_or(("", place));
     if kind == Kind::Environment {
         let pattern = parameter("allowlist.pattern").map(|it| format!("^(?:{})$", it.value));
         if pattern.is_some_and(|it| !Regex::new(&it).is_ok_and(|it| it.is_match(key))) {
-            return Err("the provider's allowlist.pattern does not allow this variable".into());
+            return Err(invalid!("the provider's allowlist.pattern does not allow this variable"));
         }
-        return sources.variables.get(key).cloned().ok_or("the variable is not set".into());
+        return sources
+            .variables
+            .get(key)
+            .cloned()
+            .ok_or_else(|| invalid!("the variable is not set"));
     }
     if path.is_empty() {
-        return Err(format!("expected ${{{name}:PATH:KEY}}"));
+        return Err(invalid!("expected ${{{name}:PATH:KEY}}"));
     }
     let path = if kind == Kind::File { path.into() } else { Path::new(path).join(key) };
     let is_within = |allowed: &str| {
         path.starts_with(allowed) && path.components().all(|it| it != Component::ParentDir)
     };
     if parameter("allowed.paths").is_some_and(|allowed| !allowed.items().any(is_within)) {
-        return Err("the provider's allowed.paths do not include this file".into());
+        return Err(invalid!("the provider's allowed.paths do not include this file"));
     }
-    let bytes = std::fs::read(&path).map_err(|error| format!("it cannot be read: {error}"))?;
-    let text = String::from_utf8(bytes).map_err(|_| "the file is not UTF-8")?;
+    let bytes = std::fs::read(&path).map_err(|error| invalid!("it cannot be read: {error}"))?;
+    let text = String::from_utf8(bytes).map_err(|_| invalid!("the file is not UTF-8"))?;
     if kind == Kind::Directory {
         return Ok(text);
     }
     // Kafka reads this file as UTF-8, unlike `server.properties`.
     let entries = properties::parse_text(&text).into_iter().filter_map(|(_, pair)| pair.ok());
     let values = entries.filter(|(name, _)| name == key).map(|(_, value)| value);
-    values.into_iter().next_back().ok_or("the file has no such key".into())
+    values.into_iter().next_back().ok_or_else(|| invalid!("the file has no such key"))
 }

@@ -19,6 +19,7 @@ pub(crate) use self::names::is_for_logins;
 pub use self::oauth::KeySource;
 use crate::cluster::ControllerConfig;
 use crate::environment::PASSWORD_VARIABLE;
+use crate::error::{InvalidValue, invalid};
 use crate::listeners;
 use crate::listeners::{Listener, ListenerId};
 use crate::origin::{Given, Report};
@@ -213,13 +214,14 @@ pub(crate) fn login_module(
     let (place, found) = match sources.setting(&full_name(listener, mechanism, "sasl.jaas.config"))
     {
         Some(given) => {
-            let module = LoginModule::parse(&given.value).and_then(|it| {
-                if it.class == class {
-                    Ok(Some(it))
-                } else {
-                    Err(format!("for {mechanism}, Ringlog has only the module {class}"))
-                }
-            });
+            let module =
+                LoginModule::parse(&given.value).map_err(InvalidValue::new).and_then(|it| {
+                    if it.class == class {
+                        Ok(Some(it))
+                    } else {
+                        Err(invalid!("for {mechanism}, Ringlog has only the module {class}"))
+                    }
+                });
             (given.origin.place, module)
         }
         None => {
@@ -237,24 +239,27 @@ pub(crate) fn login_module(
 }
 
 /// Finds a module in the section `LISTENER.KafkaServer` of a JAAS file, or else in `KafkaServer`.
-fn module_in_file(path: &str, listener: &str, class: &str) -> Result<Option<LoginModule>, String> {
-    let mut sections = jaas::parse_file(&read_text(path)?)?;
+fn module_in_file(
+    path: &str,
+    listener: &str,
+    class: &str,
+) -> Result<Option<LoginModule>, InvalidValue> {
+    let mut sections = jaas::parse_file(&read_text(path)?).map_err(InvalidValue::new)?;
     let own = sections.remove(&format!("{}.KafkaServer", listener.to_lowercase()));
     let modules = own.or_else(|| sections.remove("KafkaServer")).unwrap_or_default();
     let is_known = |it: &LoginModule| Mechanism::ALL.map(module_class).contains(&&*it.class);
     if !modules.iter().all(is_known) {
-        return Err(
-            "the section KafkaServer has a login module other than Kafka's own for PLAIN, \
-                    SCRAM and OAUTHBEARER. Ringlog supports neither Kerberos nor plugins"
-                .into(),
-        );
+        return Err(invalid!(
+            "the section KafkaServer has a login module other than Kafka's own for PLAIN, SCRAM \
+             and OAUTHBEARER. Ringlog supports neither Kerberos nor plugins"
+        ));
     }
     Ok(modules.into_iter().find(|module| module.class == class))
 }
 
 #[allow(clippy::disallowed_methods, reason = "the file is a part of the configuration")]
-fn read_text(path: impl AsRef<std::path::Path>) -> Result<String, String> {
-    std::fs::read_to_string(path).map_err(|error| format!("the file cannot be read: {error}"))
+fn read_text(path: impl AsRef<std::path::Path>) -> Result<String, InvalidValue> {
+    std::fs::read_to_string(path).map_err(|error| invalid!("the file cannot be read: {error}"))
 }
 
 fn tokens(sources: &Sources, report: &mut Report) -> Option<TokenSettings> {

@@ -7,6 +7,7 @@ use ringlog_metadata::cluster::balance;
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::{access, broker_config, defaults, group_config, no_effect};
 
+use crate::error::{InvalidValue, invalid};
 use crate::origin::{Report, Setting, WrittenFor};
 use crate::sources::Sources;
 use crate::{providers, sasl, tls};
@@ -79,26 +80,27 @@ fn check_order(sources: &Sources, defaults: &BrokerDefaults, report: &mut Report
 }
 
 /// Says why the broker cannot start with a setting.
-fn check(setting: &Setting) -> Result<(), String> {
+fn check(setting: &Setting) -> Result<(), InvalidValue> {
     let name = setting.name.as_str();
     let value = setting.given.value.as_str();
     let base = broker_config::without_listener(name).unwrap_or(name);
     let is_for_ringlog = setting.written_for == WrittenFor::Ringlog;
     check_authorization(name, value)?;
     if name == "client.quota.callback.class" && !value.trim().is_empty() {
-        return Err("Ringlog does not run plugins, so it would not enforce the quotas of this \
-                    class. Remove the setting, and set quotas with `ringlog quota`"
-            .into());
+        return Err(invalid!(
+            "Ringlog does not run plugins, so it would not enforce the quotas of this class. \
+             Remove the setting, and set quotas with `ringlog quota`"
+        ));
     }
     if broker_config::find(name).is_none() && !is_listeners_rate(name) {
         let is_mistake = is_for_ringlog && !broker_config::is_known(base);
-        return if is_mistake { Err(UNKNOWN.into()) } else { Ok(()) };
+        return if is_mistake { Err(InvalidValue::new(UNKNOWN)) } else { Ok(()) };
     }
-    defaults::check(name, value)
+    defaults::check(name, value).map_err(InvalidValue::new)
 }
 
 /// Refuses the settings with which a node would protect less than its operator expects.
-fn check_authorization(name: &str, value: &str) -> Result<(), String> {
+fn check_authorization(name: &str, value: &str) -> Result<(), InvalidValue> {
     let is_misspelled = || {
         let plain: String = name.to_lowercase().chars().filter(|it| it.is_alphabetic()).collect();
         ["authorizer", "authoriser", "superuser", "alloweveryone"]
@@ -108,13 +110,13 @@ fn check_authorization(name: &str, value: &str) -> Result<(), String> {
     };
     match name {
         "authorizer.class.name" if !["", STANDARD_AUTHORIZER].contains(&value.trim()) => {
-            Err(format!(
+            Err(invalid!(
                 "Ringlog cannot run this authorizer, and does not start without the protection \
                  that it gives. The only authorizer is {STANDARD_AUTHORIZER}"
             ))
         }
-        "super.users" => access::super_users(value).map(drop),
-        _ if !broker_config::is_known(name) && is_misspelled() => Err(UNKNOWN.into()),
+        "super.users" => access::super_users(value).map(drop).map_err(InvalidValue::new),
+        _ if !broker_config::is_known(name) && is_misspelled() => Err(InvalidValue::new(UNKNOWN)),
         _ => Ok(()),
     }
 }

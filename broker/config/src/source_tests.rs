@@ -14,11 +14,11 @@ log.dirs=/data
 ";
 
 /// Resolves a `server.properties` (if not empty), and words that are variables or flags.
-fn resolve(file: &str, words: &str) -> Result<Config, String> {
+fn resolve(file: &str, words: &str) -> Result<Config, ConfigError> {
     resolve_with("server.properties", file, words)
 }
 
-fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, String> {
+fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, ConfigError> {
     let mut sources = Sources::new(Network { host_name: "box.example".into(), has_ipv6: false });
     if !file.is_empty() {
         sources.add_file(path, file.as_bytes());
@@ -41,7 +41,7 @@ fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, String> {
 /// Asserts that there is exactly one problem, and that it has this start and these words.
 #[track_caller]
 fn assert_refused(file: &str, words: &str, start: &str, advice: &str) {
-    let error = resolve(file, words).map(drop).unwrap_err();
+    let error = resolve(file, words).map(drop).unwrap_err().to_string();
     let is_expected = error.starts_with(start) && error.contains(advice);
     assert!(is_expected && error.lines().count() == 1, "{error}");
 }
@@ -103,14 +103,14 @@ fn all_problems_are_reported_at_once_with_their_sources() {
     let file = "num.partitions=0\nlisteners=TLS://:1\nlog.dirs=a,a\nx=\\u1\nlog.roll.ms=soon\n\
                 log.cleaner.min.compaction.lag.ms=9\nlog.cleaner.max.compaction.lag.ms=5";
     let words = "KAFKA_AUTHORIZER_CLASS_NAME=x --memory=lots --shards=0 --set=a.b=1";
-    let error = resolve(file, words).unwrap_err();
+    let error = resolve(file, words).unwrap_err().to_string();
     let mut places: Vec<_> = error.lines().map(|it| it.split(": ").next().unwrap()).collect();
     places.sort_unstable();
     let lines = (1..=6).map(|line| format!("server.properties:{line}"));
     let others = ["--memory", "--set a.b", "--shards", "KAFKA_AUTHORIZER_CLASS_NAME"];
     assert_eq!(places, others.map(String::from).into_iter().chain(lines).collect::<Vec<_>>());
     let toml = "io = 'fast'\nshards = 'x'\ncolour = 1\n[kafka]\nnum.partitions = 0";
-    assert_eq!(resolve_with("a.toml", toml, "").unwrap_err().lines().count(), 4);
+    assert_eq!(resolve_with("a.toml", toml, "").unwrap_err().to_string().lines().count(), 4);
 }
 
 #[test]
@@ -165,7 +165,9 @@ fn a_tls_setting_that_is_misspelled_or_unsupported_stops_the_start() {
     assert_refused(COMBINED, keyless, "ssl.keystore.location: ", "needs a key store");
     assert_refused("", "--set=ssl.keystore.location=/x", "--set ssl.", "no listener uses TLS");
     assert_refused(COMBINED, "KAFKA_SECURITY_INTER_BROKER_PROTOCOL=SSL", "KAFKA_SEC", "not among");
-    assert!(!resolve("", "--set=ssl.key.password:secret").unwrap_err().contains("secret"));
+    assert!(
+        !resolve("", "--set=ssl.key.password:secret").unwrap_err().to_string().contains("secret")
+    );
 }
 
 #[test]
@@ -366,7 +368,7 @@ fn a_slip_in_the_security_settings_leaves_no_port_open() {
         ("SSL_client_auth=required", "", "no broker setting of this name"),
         ("listener.security.protocol.maps=CONTROLLER:SSL", "", "no broker setting of this name"),
     ] {
-        let error = resolve(&format!("{sasl}{more}"), words).map(drop).unwrap_err();
+        let error = resolve(&format!("{sasl}{more}"), words).map(drop).unwrap_err().to_string();
         assert!(error.contains(advice), "{error}");
     }
     assert!(resolve(sasl, "").is_ok());

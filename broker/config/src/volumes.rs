@@ -7,6 +7,8 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crate::error::{InvalidValue, invalid};
+
 /// Where the images of Apache, Confluent and Bitnami keep their data. The first path of each pair
 /// does not exist in Ringlog's image, unless a volume is mounted there or below.
 const VOLUMES: [(&str, &str); 4] = [
@@ -37,10 +39,10 @@ fn has_data(dir: &Path) -> bool {
 ///
 /// # Errors
 /// There is more than one answer. The text says what to do.
-pub(crate) fn find(root: &Path, own: &Path) -> Result<PathBuf, String> {
+pub(crate) fn find(root: &Path, own: &Path) -> Result<PathBuf, InvalidValue> {
     if let Some(file) = CONFIGURATIONS.iter().map(|it| root.join(it)).find(|it| it.exists()) {
         let file = file.display();
-        return Err(format!(
+        return Err(invalid!(
             "Kafka's image would read {file}, which may say where the data is. Set \
              RINGLOG_CONFIG={file}, or name the directory with KAFKA_LOG_DIRS"
         ));
@@ -55,7 +57,7 @@ pub(crate) fn find(root: &Path, own: &Path) -> Result<PathBuf, String> {
     match candidates[..] {
         [] => Ok(own.into()),
         [only] => Ok(only.into()),
-        [one, other, ..] => Err(format!(
+        [one, other, ..] => Err(invalid!(
             "the data may be in {} or in {}. Name the right directory with KAFKA_LOG_DIRS",
             one.display(),
             other.display()
@@ -68,7 +70,7 @@ mod tests {
     use super::*;
 
     /// The answer in a container that has these files. A path that ends with `/` is a directory.
-    fn answer(paths: &[&str]) -> Result<String, String> {
+    fn answer(paths: &[&str]) -> Result<String, InvalidValue> {
         let root = std::env::temp_dir().join(format!("ringlog-volumes-{}", std::process::id()));
         for path in paths {
             let (dir, file) = path.rsplit_once('/').unwrap();
@@ -101,7 +103,7 @@ mod tests {
             (&["bitnami/", "var/lib/kafka/"], "KAFKA_LOG_DIRS"),
             (&["mnt/shared/config/server.properties"], "RINGLOG_CONFIG="),
         ] {
-            assert!(answer(paths).unwrap_err().contains(advice), "{paths:?}");
+            assert!(answer(paths).unwrap_err().to_string().contains(advice), "{paths:?}");
         }
     }
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 use ureq::Agent;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
+use crate::error::{InvalidValue, invalid};
+
 /// Where Linux distributions keep the certificates of the authorities that the system trusts.
 const CA_BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -50,10 +52,10 @@ pub fn explain(error: ureq::Error) -> String {
 ///
 /// # Errors
 /// A message that does not quote the address.
-pub fn check_url(url: &str) -> Result<(), String> {
+pub fn check_url(url: &str) -> Result<(), InvalidValue> {
     let parsed = url.parse::<ureq::http::Uri>().ok().filter(|it| it.host().is_some());
     match parsed.as_ref().and_then(|it| it.scheme_str()) {
         Some("http" | "https") => Ok(()),
-        _ => Err("expected an address such as http://registry:8081".into()),
+        _ => Err(invalid!("expected an address such as http://registry:8081")),
     }
 }

@@ -44,6 +44,14 @@ pub struct Http {
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
+/// The HTTP port that the operator has chosen cannot be opened.
+#[derive(Debug, thiserror::Error)]
+#[error("--http-listen: cannot listen on {address}: {error}; choose another address, or none")]
+pub struct ListenError {
+    address: SocketAddr,
+    error: io::Error,
+}
+
 /// Starts the HTTP thread as configured. Until [`Http::serve`] is called, the broker is reported as
 /// alive but not ready.
 ///
@@ -53,7 +61,7 @@ pub fn start(
     config: &Config,
     clocks: Clocks,
     status: &Arc<SharedStatus>,
-) -> Result<Option<Http>, String> {
+) -> Result<Option<Http>, ListenError> {
     let Some(listen) = config.http_listen else { return Ok(None) };
     let address = listen.address;
     match Http::start(config, listen, clocks, status) {
@@ -69,9 +77,7 @@ pub fn start(
             }
             Ok(Some(http))
         }
-        Err(error) if listen.is_explicit => Err(format!(
-            "--http-listen: cannot listen on {address}: {error}; choose another address, or none"
-        )),
+        Err(error) if listen.is_explicit => Err(ListenError { address, error }),
         Err(error) => {
             tracing::warn!(
                 %address,

@@ -12,6 +12,7 @@ use serde::ser::{Error, SerializeMap, SerializeSeq};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
+use crate::error::{DataError, SchemaError};
 use crate::json;
 
 const TOO_SHORT: &str = "the data ends too early";
@@ -50,23 +51,23 @@ pub(crate) struct Avro {
 
 impl Avro {
     /// Parses a schema. `referenced` are the schemas of the named types that it uses.
-    pub fn parse(text: &str, referenced: &[&str]) -> Result<Avro, String> {
+    pub fn parse(text: &str, referenced: &[&str]) -> Result<Avro, SchemaError> {
         let mut names = Names::default();
         let mut parse = |text: &str| {
-            let schema = serde_json::from_str(text).map_err(|error| error.to_string())?;
-            names.parse(&schema, "").ok_or_else(|| "it is not valid Avro".to_string())
+            let schema = serde_json::from_str(text)?;
+            names.parse(&schema, "").ok_or(SchemaError::NotAvro)
         };
         referenced.iter().try_for_each(|text| parse(text).map(drop))?;
         Ok(Avro { root: parse(text)?, names })
     }
 
     /// The JSON of one datum.
-    pub fn decode(&self, data: &[u8]) -> Result<String, String> {
+    pub fn decode(&self, data: &[u8]) -> Result<String, DataError> {
         let rest = Cell::new(data);
         let json = json::write(&Datum { of: &self.root, names: &self.names, rest: &rest })?;
         match rest.get().len() {
             0 => Ok(json),
-            left => Err(format!("{left} bytes are left over")),
+            left => Err(DataError::LeftOver(left)),
         }
     }
 }

@@ -17,15 +17,15 @@ const BYTES_MAX: usize = 4 << 20;
 const DEPTH_MAX: usize = 64;
 
 /// The JSON of `value`. Bytes become Base64, as in Protobuf's JSON mapping.
-pub(crate) fn write(value: &impl Serialize) -> Result<String, String> {
+pub(crate) fn write(value: &impl Serialize) -> serde_json::Result<String> {
     let mut serializer = Serializer::with_formatter(Bounded::default(), Shallow::default());
-    value.serialize(&mut serializer).map_err(|error| error.to_string())?;
+    value.serialize(&mut serializer)?;
     Ok(String::from_utf8_lossy(&serializer.into_inner().0).into_owned())
 }
 
 /// Checks that `data` is JSON, and returns it on one line. Numbers keep all their digits.
-pub(crate) fn compact(data: &[u8]) -> Result<String, String> {
-    serde_json::from_slice::<IgnoredAny>(data).map_err(|error| error.to_string())?;
+pub(crate) fn compact(data: &[u8]) -> serde_json::Result<String> {
+    serde_json::from_slice::<IgnoredAny>(data)?;
     write(&Transcoder::new(&mut serde_json::Deserializer::from_slice(data)))?;
     // In valid JSON, these characters occur only between the tokens.
     Ok(String::from_utf8_lossy(data).replace(['\n', '\r', '\t'], " "))

@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod avro;
+mod error;
 mod json;
 mod process;
 mod protobuf;
@@ -21,8 +22,9 @@ mod registry;
 #[cfg(test)]
 mod tests;
 
-use ringlog_client::Decoded;
+use ringlog_client::{Decoded, Undecodable};
 
+use self::error::DataError;
 pub use self::process::{COMMAND, Decoder, serve};
 use self::registry::{Registry, Schema};
 
@@ -31,14 +33,16 @@ const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 
 impl Registry {
     /// Decodes the bytes that follow a schema's id. This blocks while it fetches a new schema.
-    fn decode(&self, id: u32, data: &[u8]) -> Result<Decoded, String> {
+    fn decode(&self, id: u32, data: &[u8]) -> Result<Decoded, Undecodable> {
         let (format, json) = match &*self.schema(id)? {
             Schema::Avro(schema) => ("Avro schema", schema.decode(data)),
             Schema::Protobuf(file) => ("Protobuf schema", protobuf::decode(file, data)),
-            Schema::Json => ("JSON Schema", json::compact(data)),
+            Schema::Json => ("JSON Schema", json::compact(data).map_err(DataError::Json)),
         };
         let schema = format!("{format} {id}");
-        let json = json.map_err(|why| format!("{schema} cannot read it: {}", shortened(&why)))?;
+        let json = json.map_err(|why| {
+            Undecodable(format!("{schema} cannot read it: {}", shortened(&why.to_string())))
+        })?;
         Ok(Decoded { schema, json })
     }
 }

@@ -10,7 +10,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use ringlog_client::{Decoded, Message, Payload, now};
+use ringlog_client::{Decoded, Message, Payload, Undecodable, now};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -27,8 +27,8 @@ const CPU_SECONDS_MAX: u64 = 5;
 /// How long a schema is not tried again after it has ended the child.
 const BAN_TIME: Duration = Duration::from_secs(60);
 
-/// The name of the schema and the JSON, or why there are none.
-type Answer = Result<(String, String), String>;
+/// What the child answers for one payload.
+type Answer = Result<Decoded, Undecodable>;
 
 /// Decodes messages with the schemas of one registry. Threads that share it take turns.
 pub struct Decoder {
@@ -56,30 +56,32 @@ impl Decoder {
         for payload in [&mut message.key, &mut message.value].into_iter().flatten() {
             if let Some((&[0, a, b, c, d], data)) = payload.bytes.split_first_chunk() {
                 let answer = self.answer(u32::from_be_bytes([a, b, c, d]), payload, data);
-                payload.decoded = Some(answer.map(|(schema, json)| Decoded { schema, json }));
+                payload.decoded = Some(answer);
             }
         }
     }
 
     fn answer(&self, id: u32, payload: &Payload, data: &[u8]) -> Answer {
         if payload.size > PAYLOAD_BYTES_MAX {
-            return Err("only payloads of up to 1 MiB are decoded".into());
+            return Err(Undecodable("only payloads of up to 1 MiB are decoded".into()));
         } else if payload.is_cut() {
-            return Err("only the beginning of the payload was read".into());
+            return Err(Undecodable("only the beginning of the payload was read".into()));
         }
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.banned.retain(|_, since| now() < *since + BAN_TIME);
         if !state.banned.contains_key(&id) {
             let worker = state.worker.take().map_or_else(|| Worker::start(&self.url), Ok);
-            let mut worker =
-                worker.map_err(|error| format!("the decoder cannot start: {error}"))?;
+            let mut worker = worker
+                .map_err(|error| Undecodable(format!("the decoder cannot start: {error}")))?;
             if let Ok(answer) = worker.ask(id, data) {
                 state.worker = Some(worker);
                 return answer;
             }
             state.banned.insert(id, now());
         }
-        Err(format!("the decoder has failed with schema {id}, or needed too much time or memory"))
+        Err(Undecodable(format!(
+            "the decoder has failed with schema {id}, or needed too much time or memory"
+        )))
     }
 }
 
@@ -132,7 +134,7 @@ pub fn serve() -> io::Result<()> {
         input.by_ref().take(length.into()).read_to_end(&mut data)?;
         let used_seconds = clock_gettime(ClockId::ProcessCPUTime).tv_sec as u64;
         limit(Resource::Cpu, used_seconds + CPU_SECONDS_MAX)?;
-        let answer: Answer = registry.decode(id, &data).map(|it| (it.schema, it.json));
+        let answer: Answer = registry.decode(id, &data);
         writeln!(io::stdout(), "{}", serde_json::to_string(&answer)?)?;
     }
     Ok(())

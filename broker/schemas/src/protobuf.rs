@@ -10,6 +10,7 @@ use prost_reflect::{
 };
 use serde::{Serialize, Serializer};
 
+use crate::error::{DataError, SchemaError};
 use crate::json;
 
 /// The name of the file that a message names by its id. No import has this name.
@@ -17,42 +18,46 @@ const MAIN_FILE: &str = "(main)";
 
 /// Builds a file from its descriptor in Base64, as registries send it with `format=serialized`.
 /// `imports` are the names and descriptors of the files that it needs, each after its own imports.
-pub(crate) fn parse(text: &str, imports: &[(&str, &str)]) -> Result<FileDescriptor, String> {
+pub(crate) fn parse(text: &str, imports: &[(&str, &str)]) -> Result<FileDescriptor, SchemaError> {
     // This pool has Google's well-known types, which registries leave out.
     let mut pool = DescriptorPool::global();
     for (name, text) in imports.iter().chain([&(MAIN_FILE, text)]) {
         let bytes = STANDARD.decode(text.trim());
-        let bytes = bytes.map_err(|_| "the registry does not support format=serialized")?;
-        let file = FileDescriptorProto::decode(&*bytes).map_err(|error| error.to_string())?;
+        let bytes = bytes.map_err(|_| SchemaError::NotSerialized)?;
+        let file = FileDescriptorProto::decode(&*bytes)?;
         // Registries also leave out Confluent's own files, which mostly define options.
         for import in &file.dependency {
             add(&mut pool, import, FileDescriptorProto::default())?;
         }
         add(&mut pool, name, file)?;
     }
-    pool.get_file_by_name(MAIN_FILE).ok_or_else(|| "it imports itself".into())
+    pool.get_file_by_name(MAIN_FILE).ok_or(SchemaError::ImportsItself)
 }
 
 /// Adds a file, unless the pool has one of this name.
-fn add(pool: &mut DescriptorPool, name: &str, file: FileDescriptorProto) -> Result<(), String> {
+fn add(
+    pool: &mut DescriptorPool,
+    name: &str,
+    file: FileDescriptorProto,
+) -> Result<(), SchemaError> {
     if pool.get_file_by_name(name).is_some() {
         return Ok(());
     }
     let file = FileDescriptorProto { name: Some(name.into()), ..file };
-    pool.add_file_descriptor_proto(file).map_err(|error| error.to_string())
+    Ok(pool.add_file_descriptor_proto(file)?)
 }
 
 /// The JSON of one message. `data` begins with the path to its type in `file`.
-pub(crate) fn decode(file: &FileDescriptor, mut data: &[u8]) -> Result<String, String> {
-    let kind = kind_at(file, &mut data).ok_or("it names a message type that the schema lacks")?;
+pub(crate) fn decode(file: &FileDescriptor, mut data: &[u8]) -> Result<String, DataError> {
+    let kind = kind_at(file, &mut data).ok_or(DataError::UnknownMessage)?;
     let message = DynamicMessage::decode(kind, data).map_err(|error| {
         // The text begins with the path of every enclosing field, and ends with the cause.
-        error.to_string().rsplit(": ").next().unwrap_or_default().to_string()
+        DataError::Protobuf(error.to_string().rsplit(": ").next().unwrap_or_default().to_string())
     })?;
     if let Some(field) = message.unknown_fields().next() {
-        return Err(format!("the schema has no field with the number {}", field.number()));
+        return Err(DataError::UnknownField(field.number()));
     }
-    json::write(&WithOwnNames(&message))
+    Ok(json::write(&WithOwnNames(&message))?)
 }
 
 /// Reads a count and that many indexes, all as zigzag varints. Each index selects a nested type,

@@ -10,11 +10,12 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use prost_reflect::FileDescriptor;
-use ringlog_client::now;
+use ringlog_client::{Undecodable, now};
 use ringlog_config::web;
 use serde::Deserialize;
 
 use crate::avro::Avro;
+use crate::error::SchemaError;
 use crate::{protobuf, shortened};
 
 /// How long one request may take. A schema and its references may take twice as long together.
@@ -70,7 +71,7 @@ struct Cache {
     schemas: HashMap<u32, Rc<Schema>>,
     bytes: usize,
     /// Recent failures with their times. One without an id applies to all ids.
-    failures: Vec<(Instant, Option<u32>, String)>,
+    failures: Vec<(Instant, Option<u32>, Undecodable)>,
 }
 
 /// A schema registry, and the schemas that it has sent.
@@ -89,7 +90,7 @@ impl Registry {
     }
 
     /// The schema with this id, or why it is not available.
-    pub(crate) fn schema(&self, id: u32) -> Result<Rc<Schema>, String> {
+    pub(crate) fn schema(&self, id: u32) -> Result<Rc<Schema>, Undecodable> {
         if let Some(known) = self.cache.borrow_mut().look_up(id) {
             return known;
         }
@@ -104,6 +105,7 @@ impl Registry {
             Err(Failure::Down(why)) => (None, format!("the schema registry fails: {why}")),
             Err(Failure::Unusable(why)) => (Some(id), format!("schema {id} {}", shortened(&why))),
         };
+        let why = Undecodable(why);
         cache.failures.push((now(), scope, why.clone()));
         Err(why)
     }
@@ -111,15 +113,16 @@ impl Registry {
 
 impl Cache {
     /// Returns `None` if the registry should be asked.
-    fn look_up(&mut self, id: u32) -> Option<Result<Rc<Schema>, String>> {
+    fn look_up(&mut self, id: u32) -> Option<Result<Rc<Schema>, Undecodable>> {
         if let Some(schema) = self.schemas.get(&id) {
             return Some(Ok(Rc::clone(schema)));
         }
         self.failures.retain(|(at, ..)| now() < *at + FAILURE_TIME);
         match self.failures.iter().find(|(_, scope, _)| scope.is_none_or(|other| other == id)) {
             Some((.., why)) => Some(Err(why.clone())),
-            None => (self.failures.len() >= FAILURES_MAX)
-                .then(|| Err(format!("schema {id} was not fetched, after too many unknown ids"))),
+            None => (self.failures.len() >= FAILURES_MAX).then(|| {
+                Err(Undecodable(format!("schema {id} was not fetched, after too many unknown ids")))
+            }),
         }
     }
 
@@ -158,7 +161,7 @@ impl Fetch<'_> {
                 let files: Vec<_> = all.iter().map(|(name, text)| (&**name, &**text)).collect();
                 protobuf::parse(&main.schema, &files).map(Schema::Protobuf)
             }
-            other => Err(format!("it has the unknown type {other}")),
+            other => Err(SchemaError::UnknownType(other.into())),
         };
         parsed.map_err(|why| Failure::Unusable(format!("cannot be used: {why}")))
     }

@@ -14,6 +14,7 @@ use prost_reflect::prost::Message as _;
 use prost_reflect::prost::encoding::encode_varint;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
+use ringlog_client::Undecodable;
 use serde_json::{Value, json};
 
 use crate::Registry;
@@ -40,13 +41,13 @@ fn registry<const N: usize>(paths: [(&str, Value); N]) -> (Registry, Arc<AtomicU
     (registry, requests)
 }
 
-fn decode(registry: &Registry, id: u32, data: &[u8]) -> Result<String, String> {
+fn decode(registry: &Registry, id: u32, data: &[u8]) -> Result<String, Undecodable> {
     registry.decode(id, data).map(|it| it.json)
 }
 
 #[track_caller]
-fn refuses(result: Result<String, String>, words: &str) {
-    let why = result.unwrap_err();
+fn refuses(result: Result<String, Undecodable>, words: &str) {
+    let Undecodable(why) = result.unwrap_err();
     assert!(why.contains(words) && why.len() < 300, "{why}");
 }
 
@@ -121,7 +122,7 @@ fn avro_that_is_deep_or_huge_is_refused() {
 }
 
 /// A file with the one message type `name`, which has a single field with the number 1.
-fn proto(name: &str, (field, kind): (&str, &str), imports: &[&str]) -> String {
+fn proto(name: &str, field: &str, kind: &str, imports: &[&str]) -> String {
     let mut field =
         FieldDescriptorProto { name: Some(field.into()), number: Some(1), ..Default::default() };
     field.set_type(if kind.is_empty() { Type::Int64 } else { Type::Message });
@@ -151,16 +152,16 @@ fn nested(head: &[u8], depth: usize) -> Vec<u8> {
 #[test]
 fn protobuf_is_decoded_with_its_imports_and_its_depth_is_limited() {
     let references = json!([{"name": "price.proto", "subject": "price", "version": 1}]);
-    let order = proto("Order", ("unit_price", ".Price"), &["price.proto", "confluent/meta.proto"]);
-    let boxed = proto("Box", ("any", ".google.protobuf.Any"), &["google/protobuf/any.proto"]);
+    let order = proto("Order", "unit_price", ".Price", &["price.proto", "confluent/meta.proto"]);
+    let boxed = proto("Box", "any", ".google.protobuf.Any", &["google/protobuf/any.proto"]);
     let of = |schema| json!({"schemaType": "PROTOBUF", "schema": schema});
     let mut with_references = of(order);
     with_references["references"] = references;
     let (registry, _) = registry([
         ("/schemas/ids/1", with_references),
         ("/subjects/price/versions/1", of("message Price { int64 cents = 1; }".into())),
-        ("/subjects/price/versions/1?format=serialized", of(proto("Price", ("cents", ""), &[]))),
-        ("/schemas/ids/2", of(proto("List", ("next", ".List"), &[]))),
+        ("/subjects/price/versions/1?format=serialized", of(proto("Price", "cents", "", &[]))),
+        ("/schemas/ids/2", of(proto("List", "next", ".List", &[]))),
         ("/schemas/ids/3", of(boxed)),
     ]);
     for path in [&[0][..], &[2, 0]] {

@@ -4,6 +4,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use ringlog_config::Config;
 use ringlog_config::tls::{ListenerTls, Tls};
 use ringlog_metrics::clocks::Clocks;
@@ -31,7 +32,7 @@ impl Watcher {
         tls: &Tls,
         clocks: Clocks,
         status: &Arc<SharedStatus>,
-    ) -> Result<Option<Watcher>, String> {
+    ) -> anyhow::Result<Option<Watcher>> {
         if tls.listeners().is_empty() {
             return Ok(None);
         }
@@ -59,7 +60,7 @@ impl Watcher {
             }
         };
         let thread = std::thread::Builder::new().name("ringlog-stores".into()).spawn(watch);
-        thread.map_err(|error| format!("a thread cannot start: {error}"))?;
+        thread.context("a thread cannot start")?;
         Ok(Some(watcher))
     }
 
@@ -68,11 +69,11 @@ impl Watcher {
     /// # Errors
     /// A listener's dynamic settings cannot be used. The broker must then not start, because the
     /// static settings may protect less.
-    pub fn refresh(&self) -> Result<(), String> {
+    pub fn refresh(&self) -> anyhow::Result<()> {
         refresh(&self.tls, &self.refreshing);
         self.tls.listeners().iter().try_for_each(|listener| match listener.state().refusal {
             None => Ok(()),
-            Some(why) => Err(format!(
+            Some(why) => Err(anyhow!(
                 "the listener {} cannot use the TLS settings that were given to this broker while \
                  it ran: {why}. Put valid stores into these files",
                 listener.name

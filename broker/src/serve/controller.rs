@@ -5,6 +5,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use anyhow::{Context, bail};
 use ringlog_api::topology;
 use ringlog_cluster::controller::founding::FoundingThread;
 use ringlog_cluster::controller::load::{Loaded, START_EMPTY};
@@ -62,9 +63,7 @@ fn listening_thread(config: &Config, controller: &ControllerConfig) -> ShardConf
     }
 }
 
-fn cannot_listen<E: std::fmt::Display>(error: E) -> String {
-    format!("the controller cannot start: {error}")
-}
+const CANNOT_START: &str = "the controller cannot start";
 
 /// A thread that is stopped and waited for when this is dropped.
 pub(super) struct Owned<M: Send + 'static>(Option<Handle<M>>);
@@ -75,10 +74,9 @@ impl<M: Send + 'static> Owned<M> {
     }
 
     /// Waits until the thread has ended by itself.
-    pub(super) fn join(&mut self) -> Result<(), String> {
+    pub(super) fn join(&mut self) -> anyhow::Result<()> {
         let joined = self.0.take().map_or(Ok(()), Handle::join);
-        joined
-            .map_err(|error| format!("a thread that talks to the controllers has failed: {error}"))
+        joined.context("a thread that talks to the controllers has failed")
     }
 }
 
@@ -126,13 +124,13 @@ fn node(
 pub(super) fn format_alone(
     starting: &Starting,
     controller: &ControllerConfig,
-) -> Result<Option<Contents>, String> {
+) -> anyhow::Result<Option<Contents>> {
     let Starting { config, data, clocks, .. } = starting;
     let Identity { cluster_id, directory } = Identity::draw(&mut random_uuid);
     let cluster_id = config.cluster_id.clone().unwrap_or(cluster_id);
     let node = node(config, controller, directory, Uuid::ZERO);
     run_steps(data, &datadir::format_steps((clocks.wall_ms)(), &node, &cluster_id))
-        .map_err(|error| format!("cannot be formatted: {error}"))
+        .context("cannot be formatted")
         .map_err(in_dir(config))?;
     tracing::info!(cluster_id, "formatted a new data directory");
     inspect(data, config).map_err(in_dir(config))
@@ -149,7 +147,7 @@ impl Founding {
     pub(super) fn begin(
         starting: &Starting,
         controller: &ControllerConfig,
-    ) -> Result<Founding, String> {
+    ) -> anyhow::Result<Founding> {
         let ours = starting.data.read_file(RINGLOG_PROPERTIES).unwrap_or_default();
         let directory = datadir::promised_directory(&ours);
         let directory = directory.unwrap_or_else(|| ids::draw(&mut random_uuid, |_| false));
@@ -163,7 +161,7 @@ impl Founding {
             FoundingThread::new(&config, &own, directory, Arc::clone(&status), report.clone())
         };
         let thread = ringlog_shard::run(listening_thread(&starting.config, controller), make)
-            .map_err(cannot_listen)?;
+            .context(CANNOT_START)?;
         Ok(Founding { thread: Owned::new(thread), verdicts, directory })
     }
 
@@ -173,7 +171,7 @@ impl Founding {
         &mut self,
         starting: &Starting,
         may_block: bool,
-    ) -> Result<Option<Contents>, String> {
+    ) -> anyhow::Result<Option<Contents>> {
         let verdict = if may_block {
             self.verdicts.recv().map_err(|_| TryRecvError::Disconnected)
         } else {
@@ -181,8 +179,8 @@ impl Founding {
         };
         let (cluster_id, voters) = match verdict {
             Err(TryRecvError::Empty) => return Ok(None),
-            Err(TryRecvError::Disconnected) => return Err("the controller thread has ended".into()),
-            Ok(Verdict::Refuse(why) | Verdict::Wait(why)) => return Err(why),
+            Err(TryRecvError::Disconnected) => bail!("the controller thread has ended"),
+            Ok(Verdict::Refuse(why) | Verdict::Wait(why)) => bail!(why),
             Ok(Verdict::Join(id)) => (id, Vec::new()),
             Ok(Verdict::Found(voters, id)) => {
                 (id.unwrap_or_else(|| Identity::draw(&mut random_uuid).cluster_id), voters)
@@ -231,13 +229,14 @@ pub(super) fn load(
     config: &Config,
     controller: &ControllerConfig,
     data: &DataDir,
-    (contents, further): (&Contents, &FurtherDirs),
-) -> Result<Loaded, String> {
+    contents: &Contents,
+    further: &FurtherDirs,
+) -> anyhow::Result<Loaded> {
     let root = &contents.root;
-    let loaded = Loaded::read(data, root)?;
+    let loaded = Loaded::read(data, root).map_err(anyhow::Error::msg)?;
     let quorum = Quorum::new(0, quorum_config(config, controller, root), loaded.stored.clone(), 0);
     if quorum.is_superseded() {
-        return Err(SUPERSEDED.into());
+        bail!(SUPERSEDED);
     }
     let is_empty = loaded.stored.log.last().offset < 0 && !quorum.has_lost_records();
     let has_vanished = contents.has_own_log && loaded.repairs.is_empty();
@@ -247,34 +246,34 @@ pub(super) fn load(
         || config.defaults.set.contains_key("process.roles");
     let may_be_empty = is_meant_alone && contents.found.partitions.is_empty();
     if config.is_own_quorum() && (has_vanished || is_empty && !may_be_empty) {
-        return Err(format!(
+        bail!(
             "{METADATA_DIR} is missing or has no records. If this is a broker of a cluster, start \
              it with --join. Otherwise restore a backup. Nothing was touched"
-        ));
+        );
     }
     if has_vanished || loaded.stored.has_lost_votes() && !quorum.is_only_voter() {
-        return Err(format!(
+        bail!(
             "{METADATA_DIR}/quorum-state is missing or damaged, so this controller could vote \
              twice. {START_EMPTY} Nothing was touched"
-        ));
+        );
     }
     let is_alone =
         quorum.is_only_voter() || quorum.voters().is_empty() && controller.voters.len() == 1;
     if quorum.has_lost_records() && is_alone {
         let damaged = loaded.repairs.damaged.first().map(|name| format!(" ({name} is damaged)"));
         let damaged = damaged.unwrap_or_default();
-        return Err(format!(
+        bail!(
             "{METADATA_DIR} lacks records that were flushed{damaged}, and names no other voter to \
              fetch them from. List the other voters in --voters, if there are any. {START_EMPTY} \
              Otherwise restore a backup. As a last resort, `ringlog force-quorum` gives the \
              records up, and with them the topics that they have created. Nothing was touched"
-        ));
+        );
     }
     // A log that names its voters may have gained some that the configuration does not list.
     let has_grown = quorum.is_dynamic() && !quorum.is_only_voter();
     if config.is_single_node() || config.is_own_quorum() && !has_grown {
-        let image = loaded.final_image()?;
-        check_alone(config, &quorum, &image, (contents, further))?;
+        let image = loaded.final_image().map_err(anyhow::Error::msg)?;
+        check_alone(config, &quorum, &image, contents, further)?;
     }
     Ok(loaded)
 }
@@ -284,18 +283,19 @@ fn check_alone(
     config: &Config,
     quorum: &Quorum,
     image: &Image,
-    (contents, further): (&Contents, &FurtherDirs),
-) -> Result<(), String> {
+    contents: &Contents,
+    further: &FurtherDirs,
+) -> anyhow::Result<()> {
     let has_listener = !config.is_single_node();
-    takeover::check_alone(&contents.root, image, quorum.voters(), config.node_id, has_listener)
-        .map_err(|it| it.to_string())?;
+    takeover::check_alone(&contents.root, image, quorum.voters(), config.node_id, has_listener)?;
     if !quorum.is_only_voter() {
-        return Err(format!(
+        bail!(
             "{METADATA_DIR} does not name this data directory as its voter. If this is a broker of \
              a cluster, start it with --join. Nothing was touched"
-        ));
+        );
     }
-    admission::check(image, &applicant(config, (contents.root.directory, Some(contents)), further))
+    let applicant = applicant(config, contents.root.directory, Some(contents), further);
+    admission::check(image, &applicant).map_err(anyhow::Error::msg)
 }
 
 /// Loads the metadata log of a formatted directory, and starts the controller thread. The broker of
@@ -305,18 +305,20 @@ pub(super) fn run(
     controller: &ControllerConfig,
     contents: &Contents,
     incarnation: Uuid,
-) -> Result<Owned<ControllerMessage>, String> {
+) -> anyhow::Result<Owned<ControllerMessage>> {
     let Starting { config, data, status, space, .. } = starting;
     let root = &contents.root;
     let mut loaded =
-        load(config, controller, data, (contents, &starting.further)).map_err(in_dir(config))?;
+        load(config, controller, data, contents, &starting.further).map_err(in_dir(config))?;
     // The controller writes these records only to a log that has no metadata.
     loaded.initial.extend(first_users(config));
     let mut logins = Logins::new(config, &loaded.initial, Arc::clone(status));
     // A single node's log has been checked already.
     if !config.is_single_node() {
         let image = loaded.final_image().map_err(in_dir(config))?;
-        admission::unenforced_acls(&image, config.is_authorizer_decided()).map_or(Ok(()), Err)?;
+        if let Some(why) = admission::unenforced_acls(&image, config.is_authorizer_decided()) {
+            bail!(why);
+        }
         logins.follow(&image);
         // The static trust store may hold an authority that was removed later.
         config.tls.reconfigure(&image, config.node_id);
@@ -325,8 +327,7 @@ pub(super) fn run(
     let Loaded { stored, image, initial, repairs } = loaded;
     run_steps(data, &contents.controller_steps).map_err(in_dir(config))?;
     let store = repairs.carry_out(data, space, config);
-    let store =
-        store.map_err(|error| format!("{METADATA_DIR}: {error}")).map_err(in_dir(config))?;
+    let store = store.context(METADATA_DIR).map_err(in_dir(config))?;
     let settings = Settings {
         num_partitions: config.defaults.num_partitions,
         replication_factor: config.defaults.default_replication_factor,
@@ -356,7 +357,7 @@ pub(super) fn run(
             .with_authorizer_decided(is_decided)
     };
     let thread =
-        ringlog_shard::run(listening_thread(config, controller), make).map_err(cannot_listen)?;
+        ringlog_shard::run(listening_thread(config, controller), make).context(CANNOT_START)?;
     starting.status.lock().io_backend = Some(thread.backend());
     if let ControllerConfig { address: Some(address), advertised, listener: name, .. } = controller
     {
@@ -370,14 +371,14 @@ pub(super) fn run(
 ///
 /// # Errors
 /// The node is running or is no controller, or its metadata log cannot be used.
-pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> Result<String, String> {
+pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> anyhow::Result<String> {
     let controller = config.controller.clone();
     let controller = controller
-        .ok_or("give the options with which the controller is started, such as --voters")?;
+        .context("give the options with which the controller is started, such as --voters")?;
     let (Starting { config, data, space, lock: _lock, .. }, contents) =
         Starting::new(Config { http_listen: None, ..config }, clocks)?;
     let Contents { root, controller_steps, .. } =
-        contents.ok_or("it is empty".to_string()).map_err(in_dir(&config))?;
+        contents.context("it is empty").map_err(in_dir(&config))?;
     let Loaded { stored, image, repairs, .. } =
         Loaded::read(&data, &root).map_err(in_dir(&config))?;
     let id = config.node_id;
@@ -404,7 +405,7 @@ pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> Resul
     }
     run_steps(&data, &controller_steps).map_err(in_dir(&config))?;
     let written = repairs.carry_out(&data, &space, &config).and_then(|mut store| store.write(work));
-    written.map_err(|error| format!("{METADATA_DIR}: {error}")).map_err(in_dir(&config))?;
+    written.context(METADATA_DIR).map_err(in_dir(&config))?;
     Ok(format!(
         "{end}\nIt is now the only voter. Start it, and run `ringlog cluster status` before you \
          replace the other nodes.\n"
@@ -423,8 +424,8 @@ impl ControllerServer {
     ///
     /// # Errors
     /// What is in the way, and what to do about it.
-    pub fn start(config: Config, clocks: Clocks) -> Result<ControllerServer, String> {
-        let controller = config.controller.clone().ok_or("this node is not a controller")?;
+    pub fn start(config: Config, clocks: Clocks) -> anyhow::Result<ControllerServer> {
+        let controller = config.controller.clone().context("this node is not a controller")?;
         let (starting, mut contents) = Starting::new(config, clocks)?;
         if contents.is_none() {
             contents = Founding::begin(&starting, &controller)?.finish(&starting, true)?;
@@ -432,7 +433,7 @@ impl ControllerServer {
         let thread = run(
             &starting,
             &controller,
-            &contents.ok_or("the data directory is empty")?,
+            &contents.context("the data directory is empty")?,
             random_uuid(),
         )?;
         let data_dir = starting.config.data_dir.display().to_string();
@@ -457,10 +458,12 @@ impl ControllerServer {
     ///
     /// # Errors
     /// Why it has stopped by itself.
-    pub fn wait(mut self) -> Result<(), String> {
+    pub fn wait(mut self) -> anyhow::Result<()> {
         self.thread.join()?;
         let status = self.starting.status.lock().controller.take().filter(|it| it.has_failed);
-        status.and_then(|it| it.problem).map_or(Ok(()), Err)?;
+        if let Some(problem) = status.and_then(|it| it.problem) {
+            bail!(problem);
+        }
         tracing::info!("stopped cleanly");
         Ok(())
     }

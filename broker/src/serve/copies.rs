@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
+use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, random_uuid};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_ids::DirIndex;
@@ -29,9 +30,9 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    pub fn read(data: &DataDir) -> Result<Listing, String> {
-        let entries = list(data).map_err(|error| error.to_string())?;
-        let found = Found::sort(&entries).map_err(|refusal| refusal.to_string())?;
+    pub fn read(data: &DataDir) -> anyhow::Result<Listing> {
+        let entries = list(data)?;
+        let found = Found::sort(&entries)?;
         Ok(Listing { ids: topic_ids(data, &found)?, found })
     }
 
@@ -42,14 +43,14 @@ impl Listing {
 
 /// What each directory says of its topic. One that cannot be read is not one that says nothing: its
 /// partition would begin anew beside it.
-fn topic_ids(data: &DataDir, found: &Found) -> Result<BTreeMap<String, Uuid>, String> {
+fn topic_ids(data: &DataDir, found: &Found) -> anyhow::Result<BTreeMap<String, Uuid>> {
     let mut ids = BTreeMap::new();
     for (dir, _, _) in found.partitions.iter().chain(&found.futures) {
         let path = Path::new(dir).join(PARTITION_METADATA);
         let bytes = match data.read_file(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(format!("{}: {error}", path.display())),
+            Err(error) => bail!("{}: {error}", path.display()),
         };
         if let Ok(metadata) = PartitionMetadata::parse(&bytes) {
             ids.extend(metadata.topic_id.parse().ok().map(|id: Uuid| (dir.clone(), id)));
@@ -67,9 +68,9 @@ pub(super) struct Settled {
     pub unproven: BTreeSet<String>,
 }
 
-fn rename(dir: &LogDir, from: &str, to: &str) -> Result<(), String> {
+fn rename(dir: &LogDir, from: &str, to: &str) -> anyhow::Result<()> {
     let renamed = run_steps(&dir.data, &[Step::Rename(from.into(), to.into())]);
-    renamed.map_err(|error| format!("{}/{error}", dir.path))
+    renamed.map_err(|error| anyhow!("{}/{error:#}", dir.path))
 }
 
 /// Settles the copies in all `dirs`, and updates their `listings`.
@@ -81,7 +82,7 @@ pub(super) fn settle(
     listings: &mut [Listing],
     image: &Image,
     node_id: i32,
-) -> Result<Settled, String> {
+) -> anyhow::Result<Settled> {
     let mut settled = Settled::default();
     (0..dirs.len()).try_for_each(|target| complete_decided(dirs, listings, target))?;
     for (target, dir) in dirs.iter().enumerate() {
@@ -91,8 +92,7 @@ pub(super) fn settle(
             let own = of.filter(|of| recorded_dir(image, *of, node_id).is_some());
             let id = listings[target].ids.remove(&future);
             let has_log = listings.iter().any(|it| it.has_log(&names.live));
-            if has_log || dir.data.list(&future).map_err(|it| format!("{future}: {it}"))?.is_empty()
-            {
+            if has_log || dir.data.list(&future).with_context(|| future.clone())?.is_empty() {
                 let given_up = names.given_up(random_uuid());
                 rename(dir, &future, &given_up)?;
                 listings[target].found.deleted.push(given_up);
@@ -118,7 +118,7 @@ fn complete_decided(
     dirs: &[LogDir],
     listings: &mut [Listing],
     target: usize,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     for (future, topic, index) in listings[target].found.futures.clone() {
         let MoveNames { live, discarded, .. } =
             MoveNames::of_future(&future).expect("it has such a name");
@@ -130,10 +130,7 @@ fn complete_decided(
             continue;
         };
         // Otherwise a power loss could leave two logs.
-        dirs[source]
-            .data
-            .sync_dir("")
-            .map_err(|error| format!("{}: {error}", dirs[source].path))?;
+        dirs[source].data.sync_dir("").with_context(|| dirs[source].path.clone())?;
         rename(&dirs[target], &future, &live)?;
         tracing::info!(partition = live, to = dirs[target].path, "completed the move of a replica");
         listing.ids.remove(&future);
@@ -164,7 +161,7 @@ pub(super) fn set_duplicates_aside(
     listings: &mut [Listing],
     image: &Image,
     config: &Config,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let mut logs = BTreeMap::<_, Vec<_>>::new();
     for (at, Listing { found, ids }) in listings.iter().enumerate().filter(|_| dirs.len() > 1) {
         for (name, topic, index) in &found.partitions {
@@ -187,11 +184,11 @@ pub(super) fn set_duplicates_aside(
         };
         if !is_clear {
             let paths: Vec<_> = places.iter().map(|at| dirs[*at].path.as_str()).collect();
-            return Err(format!(
+            bail!(
                 "{name} is in {}, and it is not clear which log counts. Compare them with \
                  `ringlog log verify`, and add -stray to the name of the outdated one",
                 paths.join(" and in ")
-            ));
+            );
         }
         for at in places.into_iter().filter(|at| dirs[*at].id != recorded) {
             let what = "the metadata has this replica in another directory: renaming it to *-stray";
@@ -205,13 +202,13 @@ pub(super) fn set_duplicates_aside(
 }
 
 /// Whether the log `name` ends in a newer leader epoch in `dir` than in each of the `others`.
-fn is_newest(name: &str, dir: &LogDir, others: &[&LogDir]) -> Result<bool, String> {
+fn is_newest(name: &str, dir: &LogDir, others: &[&LogDir]) -> anyhow::Result<bool> {
     let last_epoch = |dir: &LogDir| {
         let bytes = read(&dir.data, &format!("{name}/{EPOCHS_NAME}"));
-        let bytes = bytes.map_err(|why| format!("{}/{why}", dir.path))?;
+        let bytes = bytes.map_err(|why| anyhow!("{}/{why:#}", dir.path))?;
         Ok(bytes.and_then(|it| EpochCache::parse(&it).ok()?.latest()).map(|it| it.epoch))
     };
-    let of_others = others.iter().map(|it| last_epoch(it)).collect::<Result<Vec<_>, String>>()?;
+    let of_others = others.iter().map(|it| last_epoch(it)).collect::<anyhow::Result<Vec<_>>>()?;
     Ok(last_epoch(dir)? > of_others.into_iter().max().flatten())
 }
 
@@ -223,17 +220,17 @@ pub(super) fn check_absent(
     missing: &[Listed],
     image: &Image,
     node_id: i32,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     for (dir, Listing { found, ids }) in dirs.iter().zip(listings) {
         for (name, _, index) in &found.partitions {
             let of = ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
             let recorded = of.and_then(|of| recorded_dir(image, of, node_id));
             if let Some(Listed { id, path }) = missing.iter().find(|it| Some(it.id) == recorded) {
-                return Err(format!(
+                bail!(
                     "{name} is in {}, but the metadata has it in {path}, which is absent and may \
                      have newer records. Bring it back, or give it up with --lost-dirs {id}",
                     dir.path
-                ));
+                );
             }
         }
     }
@@ -247,7 +244,7 @@ pub(super) fn keep_replaced_logs(
     listings: &mut [Listing],
     image: &Image,
     node_id: i32,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     for (at, dir) in dirs.iter().enumerate() {
         for name in listings[at].found.deleted.clone() {
             let live = name.rsplit_once('.').map_or("", |(live, _)| live);

@@ -17,7 +17,7 @@ use super::{in_dir, join, lock_directory};
 #[derive(Debug, Default)]
 pub struct DryRun {
     /// Why it would fail. This is empty if it would succeed.
-    pub refusals: Vec<String>,
+    pub refusals: Vec<anyhow::Error>,
     /// What would not work although it succeeds.
     pub warnings: Vec<String>,
     /// The cluster id in the data directory, if that has been formatted.
@@ -34,7 +34,7 @@ pub fn dry_run(config: &Config) -> DryRun {
     result
 }
 
-fn run_checks(config: &Config, result: &mut DryRun) -> Result<(), String> {
+fn run_checks(config: &Config, result: &mut DryRun) -> anyhow::Result<()> {
     let data = super::create_directory(config)?;
     // Taking the lock would create its file, and without the file nobody holds the lock.
     if data.exists(datadir::LOCK).map_err(in_dir(config))? {
@@ -51,7 +51,7 @@ fn run_checks(config: &Config, result: &mut DryRun) -> Result<(), String> {
         if config.is_own_quorum() && !result.refusals.is_empty() {
             return Ok(());
         }
-        let loaded = super::controller::load(config, own, &data, (contents, &further))
+        let loaded = super::controller::load(config, own, &data, contents, &further)
             .map_err(in_dir(config))?;
         let warning =
             |name| format!("{METADATA_DIR}/{name} is damaged, and a start would replace it");
@@ -66,7 +66,7 @@ fn run_checks(config: &Config, result: &mut DryRun) -> Result<(), String> {
         }
     }
     if config.is_broker && !config.is_own_quorum() {
-        result.warnings.extend(join::dry_run(config, (&data, &further), contents.as_ref())?);
+        result.warnings.extend(join::dry_run(config, &data, &further, contents.as_ref())?);
     }
     Ok(())
 }

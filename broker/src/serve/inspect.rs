@@ -4,6 +4,7 @@
 use std::io;
 use std::path::Path;
 
+use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, random_uuid};
 use ringlog_metadata::cluster::admission::Applicant;
 use ringlog_metadata::cluster::survey::{Answers, SURVEY_FILE};
@@ -42,19 +43,18 @@ pub(super) struct Contents {
 ///
 /// # Errors
 /// Why the broker must not use the directory.
-pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents>, String> {
-    let told = |refusal: DataDirError| refusal.to_string();
-    let entries = list(data).map_err(|error| error.to_string())?;
+pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<Contents>> {
+    let entries = list(data)?;
     let ours = read(data, datadir::RINGLOG_PROPERTIES)?;
     let kind = datadir::classify(&entries, ours.as_deref(), config.user());
-    if kind.map_err(told)? == Kind::Blank {
+    if kind? == Kind::Blank {
         return Ok(None);
     }
     let root = read_root(data, config)?;
-    let found = Found::sort(&entries).map_err(told)?;
+    let found = Found::sort(&entries)?;
     super::journals::find(data)?;
     if let Some(given) = config.cluster_id.as_ref().filter(|it| **it != root.cluster_id) {
-        return Err(format!("it belongs to cluster {}, not to {given}", root.cluster_id));
+        bail!("it belongs to cluster {}, not to {given}", root.cluster_id);
     }
     // A further directory may have become the first. If it must not, that is refused later.
     let has = |name: &str| entries.iter().any(|entry| entry.name == name);
@@ -66,15 +66,15 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
         || was_further
         || config.has_kafka_configuration
         || takeover::has_explicit_retention(&config.statics);
-    match config.user() {
+    let checked = match config.user() {
         User::Broker => takeover::check(&entries, &root, config.node_id, knows_retention),
         User::Controller | User::SingleNode => {
             takeover::check_combined(&entries, knows_retention || !config.is_broker)
         }
-    }
-    .map_err(told)?;
+    };
+    checked?;
     let answers = Answers::parse(&read(data, SURVEY_FILE)?.unwrap_or_default())
-        .map_err(|why| told(DataDirError::Damaged { file: SURVEY_FILE, why }))?;
+        .map_err(|why| DataDirError::Damaged { file: SURVEY_FILE, why })?;
     let is_takeover = takeover::is_first_start(&entries);
     let was_controller =
         config.controller.is_none() && (has_own_log || takeover::has_voted(&root, config.node_id));
@@ -95,7 +95,8 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
 /// these `contents`.
 pub(super) fn applicant(
     config: &Config,
-    (first, contents): (Uuid, Option<&Contents>),
+    first: Uuid,
+    contents: Option<&Contents>,
     further: &FurtherDirs,
 ) -> Applicant {
     let found =
@@ -118,11 +119,11 @@ pub(super) fn applicant(
 }
 
 /// Reads and parses the files at the root of a formatted directory.
-pub(super) fn read_root(data: &DataDir, config: &Config) -> Result<Root, String> {
+pub(super) fn read_root(data: &DataDir, config: &Config) -> anyhow::Result<Root> {
     parse_root(config, &read_root_files(data)?)
 }
 
-pub(super) fn read_root_files(data: &DataDir) -> Result<OwnedFiles, String> {
+pub(super) fn read_root_files(data: &DataDir) -> anyhow::Result<OwnedFiles> {
     Ok(OwnedFiles {
         meta: read(data, meta::META_PROPERTIES)?,
         marker: read(data, clean_shutdown::CLEAN_SHUTDOWN)?,
@@ -134,9 +135,9 @@ pub(super) fn read_root_files(data: &DataDir) -> Result<OwnedFiles, String> {
     })
 }
 
-pub(super) fn parse_root(config: &Config, files: &OwnedFiles) -> Result<Root, String> {
+pub(super) fn parse_root(config: &Config, files: &OwnedFiles) -> anyhow::Result<Root> {
     let spare_id = Some(ids::draw(&mut random_uuid, |_| false));
-    datadir::open(config.node_id, files, spare_id).map_err(|refusal| refusal.to_string())
+    Ok(datadir::open(config.node_id, files, spare_id)?)
 }
 
 /// Whether a replica has to stay closed, because a part of its log is or may be in a remote store
@@ -146,7 +147,7 @@ pub(super) fn is_tiered(
     image: &Image,
     replica: &datadir::LivePartition,
     has_bucket: bool,
-) -> Result<bool, String> {
+) -> anyhow::Result<bool> {
     Ok(tiering::is_withheld(image, &replica.topic, has_bucket)
         || has_remains(data, image, replica)?)
 }
@@ -155,11 +156,11 @@ fn has_remains(
     data: &DataDir,
     image: &Image,
     live: &datadir::LivePartition,
-) -> Result<bool, String> {
+) -> anyhow::Result<bool> {
     if !live.exists || !tiering::may_have_remains(image, &live.topic) {
         return Ok(false);
     }
-    let files = data.list(&live.dir).map_err(|error| format!("{}: {error}", live.dir))?;
+    let files = data.list(&live.dir).with_context(|| live.dir.clone())?;
     // After a crash, the leader epochs may still cover a segment that retention has just renamed.
     let base_offsets = files
         .iter()
@@ -176,10 +177,10 @@ pub(super) fn list(data: &DataDir) -> io::Result<Vec<datadir::Entry>> {
 }
 
 /// The content of a file, or `None` if there is no such file.
-pub(super) fn read(data: &DataDir, path: &str) -> Result<Option<Vec<u8>>, String> {
+pub(super) fn read(data: &DataDir, path: &str) -> anyhow::Result<Option<Vec<u8>>> {
     match data.read_file(Path::new(path)) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(format!("{path} cannot be read: {error}")),
+        Err(error) => Err(anyhow!("{path} cannot be read: {error}")),
     }
 }

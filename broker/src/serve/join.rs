@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use anyhow::{Context, bail};
 use ringlog_api::topology;
 use ringlog_cluster::controller::ControllerMessage;
 use ringlog_cluster::membership::handle::{Cluster, MembershipMessage};
@@ -38,6 +39,14 @@ const DRY_RUN_WAIT: Duration = Duration::from_secs(5);
 
 type Reports = Receiver<Result<Arc<Image>, String>>;
 
+/// The process that registers as a broker. A dry run has none.
+#[derive(Default)]
+struct Process {
+    incarnation_id: Uuid,
+    /// The controller that runs in the same process.
+    controller: Option<OwnController>,
+}
+
 /// The membership thread and the controller of this process. Both stop when this is dropped.
 pub(super) struct MembershipHandle {
     thread: Owned<MembershipMessage>,
@@ -60,10 +69,13 @@ impl MembershipHandle {
     }
 
     /// Waits for the end of both threads. The error is why the broker had to stop.
-    pub(super) fn join(mut self) -> Result<(), String> {
+    pub(super) fn join(mut self) -> anyhow::Result<()> {
         self.thread.join()?;
         self.controller.as_mut().map_or(Ok(()), Owned::join)?;
-        self.reports().try_iter().try_for_each(|report| report.map(drop))
+        for report in self.reports().try_iter() {
+            report.map_err(anyhow::Error::msg)?;
+        }
+        Ok(())
     }
 }
 
@@ -99,7 +111,7 @@ struct Registering {
 ///
 /// # Errors
 /// One sentence: what is in the way, and what to do about it.
-pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
+pub fn join(config: Config, clocks: Clocks) -> anyhow::Result<Joining> {
     let (starting, mut contents) = Starting::new(config, clocks)?;
     let alone = starting.config.controller.as_ref().filter(|_| starting.config.is_own_quorum());
     if let (Some(own), None) = (alone, &contents) {
@@ -113,7 +125,7 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
 }
 
 impl Registering {
-    fn begin(starting: &Starting, contents: Option<Contents>) -> Result<Registering, String> {
+    fn begin(starting: &Starting, contents: Option<Contents>) -> anyhow::Result<Registering> {
         let Starting { config, data, further, status, lock, .. } = starting;
         let incarnation = random_uuid();
         let own = config.controller.as_ref().zip(contents.as_ref());
@@ -122,10 +134,11 @@ impl Registering {
         let handle = controller.as_ref().zip(own).map(|(thread, (own, _))| thread.handle(own));
         let Started { thread, reports, cluster, directory } = start_membership(
             config,
-            (data, further),
+            data,
+            further,
             contents.as_ref(),
             status,
-            Some((incarnation, handle)),
+            Some(Process { incarnation_id: incarnation, controller: handle }),
         )?;
         let reports = Mutex::new(reports);
         let lock = Arc::clone(lock);
@@ -133,7 +146,7 @@ impl Registering {
         Ok(Registering { membership, root: contents.map(|it| it.root), directory, cluster })
     }
 
-    fn open_directory(&mut self, starting: &Starting, image: &Image) -> Result<Root, String> {
+    fn open_directory(&mut self, starting: &Starting, image: &Image) -> anyhow::Result<Root> {
         let data = &starting.data;
         let node_id = starting.config.node_id;
         let Some(root) = self.root.take() else {
@@ -155,17 +168,19 @@ impl Registering {
 /// Why the broker may not join.
 pub(super) fn dry_run(
     config: &Config,
-    dirs: (&DataDir, &FurtherDirs),
+    data: &DataDir,
+    further: &FurtherDirs,
     contents: Option<&Contents>,
-) -> Result<Vec<String>, String> {
+) -> anyhow::Result<Vec<String>> {
     let status = Arc::<SharedStatus>::default();
-    let membership = start_membership(config, dirs, contents, &status, None)?;
+    let membership = start_membership(config, data, further, contents, &status, None)?;
     loop {
         match membership.reports.recv_timeout(DRY_RUN_WAIT) {
             Ok(image) => {
-                return Ok(admission::warnings(&image?, config.node_id, config.has_bucket()));
+                let image = image.map_err(anyhow::Error::msg)?;
+                return Ok(admission::warnings(&image, config.node_id, config.has_bucket()));
             }
-            Err(RecvTimeoutError::Disconnected) => return Err(ENDED.into()),
+            Err(RecvTimeoutError::Disconnected) => bail!(ENDED),
             Err(RecvTimeoutError::Timeout) => {}
         }
         if let Some(ControllerOutage { last_tried, why }) = &status.lock().controller_outage {
@@ -181,19 +196,20 @@ pub(super) fn dry_run(
 /// its process. Without it, the thread only makes a dry run of a start.
 fn start_membership(
     config: &Config,
-    (data, further): (&DataDir, &FurtherDirs),
+    data: &DataDir,
+    further: &FurtherDirs,
     contents: Option<&Contents>,
     status: &Arc<SharedStatus>,
-    process: Option<(Uuid, Option<OwnController>)>,
-) -> Result<Started, String> {
+    process: Option<Process>,
+) -> anyhow::Result<Started> {
     let settings = config.cluster.clone();
     let root = contents.map(|it| &it.root);
     let cluster_id = root.map(|root| &root.cluster_id).or(config.cluster_id.as_ref());
     let cluster_id = cluster_id.or(further.cluster_id()).cloned();
     let directory = root.map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
-    let applicant = applicant(config, (directory, contents), further);
+    let applicant = applicant(config, directory, contents, further);
     let is_dry_run = process.is_none();
-    let (incarnation_id, own) = process.unwrap_or_default();
+    let Process { incarnation_id, controller } = process.unwrap_or_default();
 
     // A directory that a registration leaves out counts as replaced, and its replicas as empty. So
     // an absent one is registered, and then reported as offline.
@@ -208,7 +224,7 @@ fn start_membership(
     let interval_ms = settings.heartbeat_interval_ms;
 
     let placement = Placement::new(config.node_id, config.shards);
-    let cluster = Arc::new(Cluster::new(settings, own, placement));
+    let cluster = Arc::new(Cluster::new(settings, controller, placement));
     let (report, reports) = channel();
     let start = MembershipStart {
         cluster: Arc::clone(&cluster),
@@ -238,7 +254,7 @@ fn start_membership(
     };
     let threads =
         ShardConfig { disks: config.log_dirs.len(), ..thread_config(config, "membership") };
-    let thread = ringlog_shard::run(threads, make).map_err(|error| error.to_string())?;
+    let thread = ringlog_shard::run(threads, make)?;
     cluster.attach(thread.remote());
     Ok(Started { thread: Owned::new(thread), reports, cluster, directory })
 }
@@ -270,32 +286,34 @@ impl Joining {
     ///
     /// # Errors
     /// Why the broker cannot be a member of the cluster, or cannot use its directory.
-    pub fn wait(mut self) -> Result<Server, String> {
-        self.advance(true)?.ok_or(ENDED.into())
+    pub fn wait(mut self) -> anyhow::Result<Server> {
+        self.advance(true)?.context(ENDED)
     }
 
     /// Like [`Joining::wait`], but returns `None` instead of waiting.
     ///
     /// # Errors
     /// As [`Joining::wait`].
-    pub fn poll(&mut self) -> Result<Option<Server>, String> {
+    pub fn poll(&mut self) -> anyhow::Result<Option<Server>> {
         self.advance(false)
     }
 
-    fn advance(&mut self, may_block: bool) -> Result<Option<Server>, String> {
-        let starting = self.starting.as_ref().ok_or(ENDED)?;
+    fn advance(&mut self, may_block: bool) -> anyhow::Result<Option<Server>> {
+        let starting = self.starting.as_ref().context(ENDED)?;
         if let Some(founding) = &mut self.founding {
             let Some(contents) = founding.finish(starting, may_block)? else { return Ok(None) };
             self.founding = None;
             self.registering = Some(Registering::begin(starting, Some(contents))?);
         }
-        let reports = self.registering.as_mut().ok_or(ENDED)?.membership.reports();
-        let image = match reports.try_recv() {
-            Err(TryRecvError::Empty) if may_block => reports.recv().map_err(|_| ENDED)??,
+        let reports = self.registering.as_mut().context(ENDED)?.membership.reports();
+        let report = match reports.try_recv() {
+            Err(TryRecvError::Empty) if may_block => reports.recv().ok(),
             Err(TryRecvError::Empty) => return Ok(None),
-            report => report.map_err(|_| ENDED)??,
+            report => report.ok(),
         };
-        let (starting, mut it) = self.starting.take().zip(self.registering.take()).ok_or(ENDED)?;
+        let image = report.context(ENDED)?.map_err(anyhow::Error::msg)?;
+        let (starting, mut it) =
+            self.starting.take().zip(self.registering.take()).context(ENDED)?;
         let root = it.open_directory(&starting, &image).map_err(in_dir(&starting.config))?;
         starting.serve(root, &image, it.cluster, it.membership).map(Some)
     }

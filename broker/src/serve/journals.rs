@@ -2,9 +2,9 @@
 //! clean stop. [`ringlog_storage::journal`] explains their files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::sync::Arc;
 
+use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, Io, random_uuid};
 use ringlog_dirs::blocking::{BlockingDisk, partition_dir};
 use ringlog_dirs::log_dirs::LogDir;
@@ -29,20 +29,20 @@ const VOLUME_SHARE: u64 = 64;
 ///
 /// # Errors
 /// The broker must not start, because acknowledged records may be missing.
-pub(super) fn find(data: &DataDir) -> Result<Files, String> {
+pub(super) fn find(data: &DataDir) -> anyhow::Result<Files> {
     let files = Files::find(&mut BlockingDisk(data.clone()));
-    let files = files.map_err(|error| format!("{DIR} cannot be read: {error}"))?;
+    let files = files.with_context(|| format!("{DIR} cannot be read"))?;
     if let Some(name) = files.unknown.first() {
-        return Err(format!(
+        bail!(
             "{DIR}/{name} is no journal of this version: start the version that wrote it, and \
              stop it cleanly. Nothing was touched."
-        ));
+        );
     }
     if let Some(path) = files.missing.first() {
-        return Err(format!(
+        bail!(
             "the journal {path} is missing, and may have held acknowledged records: put it back. \
              To start without those records, remove the file {LIST}. Nothing was touched."
-        ));
+        );
     }
     Ok(files)
 }
@@ -60,7 +60,8 @@ pub(super) struct Replicas<'a> {
 impl<'a> Replicas<'a> {
     /// Finds them in the `listings` of `dirs`.
     pub fn find(
-        (dirs, listings): (&'a [LogDir], &[Listing]),
+        dirs: &'a [LogDir],
+        listings: &[Listing],
         has_absent: bool,
         image: &'a Image,
         node_id: i32,
@@ -68,16 +69,17 @@ impl<'a> Replicas<'a> {
         let mut all = Replicas { places: BTreeMap::new(), image, node_id, has_absent };
         for (dir, Listing { found, ids }) in dirs.iter().zip(listings) {
             for (name, _, index) in &found.partitions {
-                let log = ids.get(name).map(|topic| (*topic, *index));
-                if let Some(log) = log.filter(|log| all.is_own(*log)) {
-                    all.places.entry(log).or_default().push((dir, name.clone()));
+                if let Some(&topic) = ids.get(name)
+                    && all.is_own(topic, *index)
+                {
+                    all.places.entry((topic, *index)).or_default().push((dir, name.clone()));
                 }
             }
         }
         all
     }
 
-    fn is_own(&self, (topic, index): (Uuid, i32)) -> bool {
+    fn is_own(&self, topic: Uuid, index: i32) -> bool {
         self.image.partition(topic, index).is_some_and(|it| it.replicas.contains(&self.node_id))
     }
 
@@ -92,10 +94,11 @@ impl<'a> Replicas<'a> {
     fn check_not_moved(
         &self,
         source: &LogDir,
-        log: (Uuid, i32),
+        topic_id: Uuid,
+        index: i32,
         entries: &[Entry<'_>],
-    ) -> Result<(), String> {
-        let place = match self.places.get(&log) {
+    ) -> anyhow::Result<()> {
+        let place = match self.places.get(&(topic_id, index)) {
             Some(places) if places.iter().any(|(dir, _)| dir.id == source.id) => return Ok(()),
             Some(places) => {
                 let (dir, name) = &places[0];
@@ -104,25 +107,27 @@ impl<'a> Replicas<'a> {
                 }
                 format!("is in {}", dir.path)
             }
-            None if self.has_absent && self.is_own(log) => "may be in an absent directory".into(),
+            None if self.has_absent && self.is_own(topic_id, index) => {
+                "may be in an absent directory".into()
+            }
             None => return Ok(()),
         };
-        let topic = self.image.topic(log.0).expect("it has a replica here");
-        Err(format!(
+        let topic = self.image.topic(topic_id).expect("it has a replica here");
+        Err(anyhow!(
             "{name} {place}, but the journals here have records of it from before a crash. Move \
              it back to {source} if it came from here. After a clean stop, you can move it. If \
              you have set another log of it aside here, that one may be newer. To start without \
              those records, create the empty file {source}/{fence}",
-            name = partition_dir(&topic.name, log.1),
+            name = partition_dir(&topic.name, index),
             source = source.path,
-            fence = Fence::last(log.0, log.1).path().display(),
+            fence = Fence::last(topic_id, index).path().display(),
         ))
     }
 }
 
 /// Whether some of the `entries` lie beyond what the log `name` in `dir` is known to have flushed.
-fn needs_entries(dir: &LogDir, name: &str, entries: &[Entry<'_>]) -> Result<bool, String> {
-    let files = dir.data.list(name).map_err(|why| format!("{}/{name}: {why}", dir.path))?;
+fn needs_entries(dir: &LogDir, name: &str, entries: &[Entry<'_>]) -> anyhow::Result<bool> {
+    let files = dir.data.list(name).with_context(|| format!("{}/{name}", dir.path))?;
     let mut needed = entries.to_vec();
     let missing = journal::select(&mut needed, files.iter().map(|it| it.name.as_str()), 0);
     Ok(!needed.is_empty() || !missing.is_empty())
@@ -144,14 +149,15 @@ impl Replayed {
     /// Takes the result for one log, and returns the bytes that were written.
     fn note(
         &mut self,
-        (log, entries): ((Uuid, i32), &[Entry<'_>]),
+        of: TopicPartition,
+        entries: &[Entry<'_>],
         kind: Kind,
         partition: &str,
         result: Result<Restored, DiskError>,
     ) -> u64 {
         let Restored { bytes, missing } = result.unwrap_or_else(|error| {
             tracing::error!(partition, %error, "the journal cannot be replayed");
-            let leftover = Arc::get_mut(self.stranded.entry(log).or_default());
+            let leftover = Arc::get_mut(self.stranded.entry((of.topic, of.index)).or_default());
             leftover.expect("it is not shared yet").extend(entries);
             Restored::default()
         });
@@ -170,7 +176,7 @@ fn restore(
     root: &Root,
     Listing { found, ids }: &Listing,
     replicas: &Replicas<'_>,
-) -> Result<Replayed, String> {
+) -> anyhow::Result<Replayed> {
     let data = &dir.data;
     let files = find(data)?;
     let mut replayed = Replayed::default();
@@ -178,7 +184,7 @@ fn restore(
     for &name in &files.journals {
         let journal = name.path();
         let bytes = data.read_file(&journal).map_err(|error| {
-            format!(
+            anyhow!(
                 "{journal} cannot be read: {error}. Check the disk. To start without its \
                  records, remove it and the file {LIST}"
             )
@@ -193,16 +199,19 @@ fn restore(
         }
         replayed.is_damaged |= lost_bytes > 0 && name.kind == Kind::Flushed;
         replayed.logs.extend(logs.keys());
-        logs.iter().try_for_each(|(log, it)| replicas.check_not_moved(dir, *log, it))?;
+        for (&(topic, index), entries) in &logs {
+            replicas.check_not_moved(dir, topic, index, entries)?;
+        }
         let work = dirs.clone().filter(|(log, _)| logs.contains_key(log)).collect();
         let restored = threads::map(REPLAY_THREADS, work, |(log, (dir, topic, index))| {
             let flushed = root.recovery_points.offsets.get(&(topic.clone(), *index)).unwrap_or(&0);
             let disk = &mut BlockingDisk(data.clone());
             (log, dir, journal::restore(disk, dir.as_ref(), *flushed, logs[&log].clone()))
         });
-        let written = restored
-            .into_iter()
-            .map(|(log, dir, result)| replayed.note((log, &logs[&log]), name.kind, dir, result));
+        let written = restored.into_iter().map(|((topic, index), dir, result)| {
+            let of = TopicPartition { topic, index };
+            replayed.note(of, &logs[&(topic, index)], name.kind, dir, result)
+        });
         if let bytes @ 1.. = written.sum::<u64>() {
             tracing::info!(journal, bytes, "replayed a journal");
         }
@@ -220,14 +229,14 @@ pub(super) fn complete_duplicates(
     root: &Root,
     listing: &Listing,
     replicas: &Replicas<'_>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     if replicas.duplicates().next().is_none() {
         return Ok(());
     }
     let Replayed { stranded, .. } = restore(dir, root, listing, replicas)?;
     match replicas.duplicates().find(|(log, _)| stranded.contains_key(log)) {
         None => Ok(()),
-        Some((_, name)) => Err(format!(
+        Some((_, name)) => Err(anyhow!(
             "{name} has two logs, and the journal cannot be replayed into this one. Check the \
              disk and its free space"
         )),
@@ -235,12 +244,12 @@ pub(super) fn complete_duplicates(
 }
 
 /// Makes the entries of a log in `dir` void, after [`complete_duplicates`] has written them.
-pub(super) fn forget(dir: &LogDir, of: TopicPartition) -> Result<(), String> {
+pub(super) fn forget(dir: &LogDir, of: TopicPartition) -> anyhow::Result<()> {
     if find(&dir.data)?.journals.is_empty() {
         return Ok(());
     }
     let written = Fence::last(of.topic, of.index).write(&mut dir.blocking(), None);
-    written.map_err(|error| format!("{}/{DIR} cannot be written: {error}", dir.path))
+    written.with_context(|| format!("{}/{DIR} cannot be written", dir.path))
 }
 
 /// Writes the content of all journals into the segments, and removes the journals unless a log is
@@ -253,7 +262,7 @@ pub(super) fn replay(
     root: &Root,
     listing: &Listing,
     replicas: &Replicas<'_>,
-) -> Result<Replayed, String> {
+) -> anyhow::Result<Replayed> {
     let data = &dir.data;
     let mut replayed = restore(dir, root, listing, replicas)?;
     // The directory of a replica that is no longer here is set aside, and its name is used again.
@@ -270,14 +279,14 @@ pub(super) fn replay(
         .map(fence)
         .collect();
     if let Err(error) = Fence::write_all(&mut BlockingDisk(data.clone()), &fences) {
-        return Err(format!("the replay is incomplete, and {DIR} cannot be written: {error}"));
+        bail!("the replay is incomplete, and {DIR} cannot be written: {error}");
     }
     Ok(replayed)
 }
 
 /// Removes the journals and their directory.
-pub(super) fn remove(data: &DataDir) -> Result<(), String> {
-    let remove = || -> Result<(), Box<dyn Error>> {
+pub(super) fn remove(data: &DataDir) -> anyhow::Result<()> {
+    let remove = || -> anyhow::Result<()> {
         journal::remove(&mut BlockingDisk(data.clone()))?;
         if data.exists(DIR)? {
             data.remove_dir_all(DIR)?;
@@ -285,7 +294,7 @@ pub(super) fn remove(data: &DataDir) -> Result<(), String> {
         }
         Ok(())
     };
-    remove().map_err(|error| format!("{DIR} cannot be removed: {error}"))
+    remove().with_context(|| format!("{DIR} cannot be removed"))
 }
 
 /// The size of the journals in a directory, in bytes. They are smaller on a small disk.
@@ -318,7 +327,7 @@ pub(super) fn create(data: &DataDir, config: &Config) -> Vec<(Name, File)> {
             data.open_direct(name.path(), OpenMode::Write)
         }
     };
-    let create = || -> Result<_, Box<dyn Error>> {
+    let create = || -> anyhow::Result<_> {
         journal::create(&mut BlockingDisk(data.clone()), &names)?;
         names.iter().map(|name| Ok((*name, open(name)?))).collect()
     };

@@ -7,6 +7,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::anyhow;
 use ringlog_config::{Config, absolute, random_uuid};
 use ringlog_dirs::blocking::BlockingDisk;
 use ringlog_dirs::log_dirs::AbsentDir;
@@ -48,18 +49,18 @@ pub(super) struct FurtherDirs {
 /// Why a directory cannot be used.
 enum Trouble {
     /// The operating system reports an error.
-    Unreadable(String),
+    Unreadable(anyhow::Error),
     /// It has files, but is not formatted. They may lie in the mount point of its disk.
     Foreign(DataDirError),
-    Refused(String),
+    Refused(anyhow::Error),
 }
 
 fn name(path: &Path) -> String {
     absolute(path).display().to_string()
 }
 
-fn refusal(path: &Path, why: impl std::fmt::Display) -> String {
-    format!("the log directory {}: {why}", path.display())
+fn refusal(path: &Path, why: impl std::fmt::Display) -> anyhow::Error {
+    anyhow!("the log directory {}: {why:#}", path.display())
 }
 
 impl FurtherDirs {
@@ -71,7 +72,7 @@ impl FurtherDirs {
         config: &Config,
         first: &DataDir,
         contents: Option<&Contents>,
-    ) -> Result<FurtherDirs, String> {
+    ) -> anyhow::Result<FurtherDirs> {
         let mut dirs = FurtherDirs::default();
         let mut troubled = Vec::new();
         if !config.is_broker && contents.is_none() {
@@ -88,7 +89,7 @@ impl FurtherDirs {
         dirs.read_list(config, first, contents)?;
         for (path, trouble) in troubled {
             match trouble {
-                Trouble::Unreadable(why) => dirs.note_absent(path, &why),
+                Trouble::Unreadable(why) => dirs.note_absent(path, &format!("{why:#}")),
                 Trouble::Foreign(why) if !dirs.is_missing(path) => return Err(refusal(path, why)),
                 _ => dirs.note_absent(path, NOT_MOUNTED),
             }
@@ -111,11 +112,11 @@ impl FurtherDirs {
         config: &Config,
         first: &DataDir,
         contents: Option<&Contents>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         for data in [first].into_iter().chain(self.usable.iter().map(|it| &it.data)) {
             let in_dir = |why| refusal(data.root(), why);
             if let Some(bytes) = read(data, DIRECTORIES).map_err(in_dir)? {
-                let damaged = |why| DataDirError::Damaged { file: DIRECTORIES, why }.to_string();
+                let damaged = |why| anyhow!(DataDirError::Damaged { file: DIRECTORIES, why });
                 self.listed = Listed::parse(&bytes).map_err(damaged).map_err(in_dir)?;
                 break;
             }
@@ -139,7 +140,7 @@ impl FurtherDirs {
     }
 
     /// Checks that no directory which the operator has given up is still in the way.
-    fn check_given_up(&self, config: &Config) -> Result<(), String> {
+    fn check_given_up(&self, config: &Config) -> anyhow::Result<()> {
         let mut lost = self.listed.iter().filter(|it| config.lost_dirs.contains(&it.id));
         let why =
             "it is given up, and cannot be used. Replace its disk, or take it out of log.dirs";
@@ -155,7 +156,7 @@ impl FurtherDirs {
         config: &Config,
         first: &DataDir,
         contents: Option<&Contents>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let own = contents.map(|it| it.root.directory);
         let is_used = self.usable.iter().any(|it| it.root.is_some());
         let is_retired = |old: &Listed| {
@@ -187,7 +188,7 @@ impl FurtherDirs {
             _ if self.usable.is_empty() => "none of log.dirs can be used".into(),
             _ => return Ok(()),
         };
-        Err(format!("--data-dir {}: {why}. Nothing was touched.", config.data_dir.display()))
+        Err(anyhow!("--data-dir {}: {why}. Nothing was touched.", config.data_dir.display()))
     }
 
     /// Checks that the directories are different ones, and belong together.
@@ -196,7 +197,7 @@ impl FurtherDirs {
         config: &Config,
         first: &DataDir,
         contents: Option<&Contents>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let cluster_id = contents.map(|it| &it.root.cluster_id).or(config.cluster_id.as_ref());
         let cluster_id = cluster_id.or(self.cluster_id());
         let mut seen = vec![(first, contents.map(|it| it.root.directory))];
@@ -224,7 +225,7 @@ impl FurtherDirs {
             Some((name, ..))
                 if self.listed.is_empty() || contents.is_some_and(|it| it.is_takeover) =>
             {
-                Err(DataDirError::UnfinishedMove { name: name.clone() }.to_string())
+                Err(DataDirError::UnfinishedMove { name: name.clone() }.into())
             }
             _ => Ok(()),
         }
@@ -239,7 +240,7 @@ impl FurtherDirs {
     ///
     /// # Errors
     /// Another broker has one of them, or no log directory is left.
-    pub fn lock(&mut self, config: &Config) -> Result<(), String> {
+    pub fn lock(&mut self, config: &Config) -> anyhow::Result<()> {
         for mut further in std::mem::take(&mut self.usable) {
             match try_writing(&further.data).and_then(|()| further.data.lock(datadir::LOCK)) {
                 Ok(None) => return Err(refusal(further.data.root(), LOCKED)),
@@ -302,7 +303,7 @@ fn can_fetch_metadata(config: &Config, first: &DataDir) -> bool {
 }
 
 /// Keeps a controller from beginning anew in `metadata.log.dir`, while its log is in `log.dirs`.
-fn check_no_metadata_elsewhere(config: &Config) -> Result<(), String> {
+fn check_no_metadata_elsewhere(config: &Config) -> anyhow::Result<()> {
     let has_metadata = |path| DataDir::create(path).and_then(|it| it.exists(datadir::METADATA_DIR));
     let mut others = config.log_dirs.iter().filter(|path| **path != config.data_dir);
     match others.find(|path| has_metadata(*path).unwrap_or(false)) {
@@ -328,7 +329,7 @@ pub(super) fn absent(path: String, why: &str, id: Option<Uuid>) -> AbsentDir {
 }
 
 fn inspect_one(config: &Config, disk: usize, path: &Path) -> Result<Further, Trouble> {
-    let unreadable = |error| Trouble::Unreadable(format!("it cannot be read ({error})"));
+    let unreadable = |error| Trouble::Unreadable(anyhow!("it cannot be read ({error})"));
     let data = DataDir::create(path).map_err(unreadable)?;
     let entries = list(&data).map_err(unreadable)?;
     let (root, found) = match datadir::classify_further(&entries).map_err(Trouble::Foreign)? {
@@ -338,13 +339,13 @@ fn inspect_one(config: &Config, disk: usize, path: &Path) -> Result<Further, Tro
             let root = parse_root(config, &files).map_err(Trouble::Refused)?;
             let own = [datadir::METADATA_DIR, datadir::RINGLOG_PROPERTIES];
             if entries.iter().any(|entry| own.contains(&entry.name.as_str())) {
-                return Err(Trouble::Refused(HAS_METADATA.into()));
+                return Err(Trouble::Refused(anyhow!(HAS_METADATA)));
             }
-            let found = Found::sort(&entries).map_err(|it| Trouble::Refused(it.to_string()))?;
+            let found = Found::sort(&entries).map_err(|it| Trouble::Refused(it.into()))?;
             // Later in the start, an error of this disk would stop the whole broker.
             Listing::read(&data).map_err(Trouble::Unreadable)?;
             let journals = Files::find(&mut BlockingDisk(data.clone()));
-            journals.map_err(|error| Trouble::Unreadable(error.to_string()))?;
+            journals.map_err(|error| Trouble::Unreadable(error.into()))?;
             super::journals::find(&data).map_err(Trouble::Refused)?;
             (Some(root), found)
         }

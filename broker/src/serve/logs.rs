@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, absolute, random_uuid};
 use ringlog_dirs::blocking::carry_out;
 use ringlog_dirs::deleted_dirs::DeletedDirs;
@@ -77,8 +78,8 @@ struct Recovered {
     live: Vec<LivePartition>,
 }
 
-fn in_dir<E: std::fmt::Display>(dir: &LogDir) -> impl Fn(E) -> String {
-    |error| format!("{}: {error}", dir.path)
+fn in_dir<E: std::fmt::Display>(dir: &LogDir) -> impl Fn(E) -> anyhow::Error {
+    |error| anyhow!("{}: {error:#}", dir.path)
 }
 
 fn partition_of(live: &LivePartition) -> TopicPartition {
@@ -88,10 +89,12 @@ fn partition_of(live: &LivePartition) -> TopicPartition {
 /// Opens the logs that `image` gives this node. `first` is the directory that has its metadata.
 pub(super) fn open(
     config: &Config,
-    (first, mut further): (Locked, FurtherDirs),
-    (image, placement): (&Image, &Placement),
+    first: Locked,
+    mut further: FurtherDirs,
+    image: &Image,
+    placement: &Placement,
     progress: &Progress<'_>,
-) -> Result<Opened, String> {
+) -> anyhow::Result<Opened> {
     let metadata = first.data.clone();
     let first_id = first.root.directory;
     let (open, roots) = prepare(config, first, std::mem::take(&mut further.usable), image)?;
@@ -106,7 +109,7 @@ pub(super) fn open(
         }
     }
     let settled = copies::settle(&dirs.open, &mut listings, image, config.node_id)?;
-    let replicas = Replicas::find((&dirs.open, &listings), has_absent, image, config.node_id);
+    let replicas = Replicas::find(&dirs.open, &listings, has_absent, image, config.node_id);
     for ((dir, root), listing) in dirs.open.iter().zip(&roots).zip(&listings) {
         journals::complete_duplicates(dir, root, listing, &replicas).map_err(in_dir(dir))?;
     }
@@ -116,12 +119,12 @@ pub(super) fn open(
     if has_given_up {
         copies::keep_replaced_logs(&dirs.open, &mut listings, image, config.node_id)?;
     }
-    let replicas = Replicas::find((&dirs.open, &listings), has_absent, image, config.node_id);
+    let replicas = Replicas::find(&dirs.open, &listings, has_absent, image, config.node_id);
     let recover = |((dir, root), mut listing): ((&LogDir, Root), Listing)| {
         if has_absent {
             listing.found.deleted.clear();
         }
-        recover(config, dir, root, (listing, &replicas), (image, &metadata)).map_err(in_dir(dir))
+        recover(config, dir, root, listing, &replicas, image, &metadata).map_err(in_dir(dir))
     };
     let recovered = dirs.open.iter().zip(roots).zip(listings).map(recover);
     let mut recovered = recovered.collect::<Result<Vec<_>, _>>()?;
@@ -134,7 +137,7 @@ pub(super) fn open(
     let homeless = give_homes(config, &dirs, &mut recovered, image, shard_of, may_create);
     let mut is_intact = !has_given_up;
     let first = Listed { id: first_id, path: absolute(&config.data_dir).display().to_string() };
-    save_list(&mut dirs, (first, &metadata), further.missing, homeless.is_empty())?;
+    save_list(&mut dirs, first, &metadata, further.missing, homeless.is_empty())?;
     for (dir, it) in dirs.open.iter().zip(&mut recovered) {
         is_intact &= forget_lost_logs(&dir.data, it).map_err(in_dir(dir))?;
     }
@@ -190,15 +193,12 @@ fn prepare(
     first: Locked,
     further: Vec<Further>,
     image: &Image,
-) -> Result<(Vec<LogDir>, Vec<Root>), String> {
+) -> anyhow::Result<(Vec<LogDir>, Vec<Root>)> {
     let mut all = BTreeMap::new();
     for it in further {
         let disk = it.disk;
         let path = it.data.root().display().to_string();
-        all.insert(
-            disk,
-            prepare_further(config, it, image).map_err(|why| format!("{path}: {why}"))?,
-        );
+        all.insert(disk, prepare_further(config, it, image).context(path)?);
     }
     match config.log_dirs.iter().position(|path| *path == config.data_dir) {
         Some(disk) => _ = all.insert(disk, first),
@@ -224,14 +224,14 @@ fn prepare(
     Ok(all.into_iter().map(log_dir).unzip())
 }
 
-fn prepare_further(config: &Config, further: Further, image: &Image) -> Result<Locked, String> {
+fn prepare_further(config: &Config, further: Further, image: &Image) -> anyhow::Result<Locked> {
     let Further { data, id, root, lock, .. } = further;
-    let volume = data.volume().map(Arc::new).map_err(|error| error.to_string())?;
+    let volume = data.volume().map(Arc::new)?;
     let space = Arc::new(DiskSpace::new(data.clone()));
     space.release_if_short();
     let root = match root {
         Some(root) if root.cluster_id != *image.cluster_id => {
-            return Err(format!("it belongs to cluster {}", root.cluster_id));
+            bail!("it belongs to cluster {}", root.cluster_id);
         }
         Some(root) => run_steps(&data, &root.steps).map(|()| root)?,
         None => {
@@ -261,12 +261,14 @@ fn recover(
     config: &Config,
     dir: &LogDir,
     root: Root,
-    (mut listing, replicas): (Listing, &Replicas<'_>),
-    (image, metadata): (&Image, &DataDir),
-) -> Result<Recovered, String> {
+    mut listing: Listing,
+    replicas: &Replicas<'_>,
+    image: &Image,
+    metadata: &DataDir,
+) -> anyhow::Result<Recovered> {
     dir.deleted
         .finish_deletions(&mut listing.found, &listing.ids, (image, metadata))
-        .map_err(|error| format!("the directory of a deleted topic cannot be removed: {error}"))?;
+        .context("the directory of a deleted topic cannot be removed")?;
     let replayed = journals::replay(dir, &root, &listing, replicas)?;
     let Listing { found, ids } = listing;
     let placed = datadir::place(&found, &ids, image, config.node_id, &mut random_uuid);
@@ -275,7 +277,7 @@ fn recover(
             ?step,
             "a directory belongs to no partition of this broker: renaming it to *-stray"
         );
-        carry_out(&dir.data, step).map_err(|error| format!("{step:?}: {error}"))?;
+        carry_out(&dir.data, step).with_context(|| format!("{step:?}"))?;
     }
     let histories = inspect::read(&dir.data, PRODUCER_HISTORIES)?
         .map_or_else(Histories::new, |bytes| history::decode(&bytes));
@@ -329,10 +331,11 @@ fn give_homes(
 /// forgotten if all replicas were found. Otherwise it counts as absent.
 fn save_list(
     dirs: &mut LogDirs,
-    (first, metadata): (Listed, &DataDir),
+    first: Listed,
+    metadata: &DataDir,
     mut missing: Vec<Listed>,
     has_all_replicas: bool,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     missing.retain(|Listed { id, path }| {
         let is_configured = dirs.absent.iter().any(|it| it.path == *path);
         if !is_configured && !has_all_replicas {
@@ -361,7 +364,7 @@ fn open_logs(
     recovered: &[Recovered],
     image: &Image,
     progress: &Progress<'_>,
-) -> Result<Vec<OpenedLog>, String> {
+) -> anyhow::Result<Vec<OpenedLog>> {
     let mut work = Vec::new();
     for (dir, (LogDir { data, .. }, it)) in DirIndex::enumerate(dirs.open.iter().zip(recovered)) {
         let own = it.live.iter().filter(|live| dirs.dir_of(partition_of(live)) == Some(dir));
@@ -376,7 +379,7 @@ fn open_logs(
     let bytes_max = one.bytes_max.min(LOOK_BACK_BYTES_MAX / work.len().max(1) as u64);
     let open = |disk: &mut CountingDisk<'_>, (_, dir, live, is_tiered): (usize, DirIndex, _, _)| {
         let look_back = LookBack { bytes_max, ..one };
-        open_log(config, disk, image, (dir, &recovered[dir]), look_back, live, is_tiered)
+        open_log(config, disk, image, dir, &recovered[dir], look_back, live, is_tiered)
     };
     let threads = config.shards.max(OPENING_THREADS_MIN);
     let is_clean = recovered.iter().all(|it| it.root.clean.is_some() || it.live.is_empty());
@@ -414,7 +417,7 @@ fn report_epochs_ahead(logs: &[OpenedLog], image: &Image) {
 }
 
 /// Drops the checkpoints of partitions that have no directory. Returns false if one had records.
-fn forget_lost_logs(data: &DataDir, recovered: &mut Recovered) -> Result<bool, String> {
+fn forget_lost_logs(data: &DataDir, recovered: &mut Recovered) -> anyhow::Result<bool> {
     let Recovered { root, live, replayed, ids, .. } = recovered;
     for lost in
         live.iter().filter(|it| !it.exists && replayed.logs.contains(&(it.topic_id, it.partition)))
@@ -436,8 +439,7 @@ fn forget_lost_logs(data: &DataDir, recovered: &mut Recovered) -> Result<bool, S
         );
     }
     for step in &rewrites {
-        carry_out(data, step)
-            .map_err(|error| format!("an offset-checkpoint file cannot be rewritten: {error}"))?;
+        carry_out(data, step).context("an offset-checkpoint file cannot be rewritten")?;
     }
     Ok(missing.is_empty())
 }
@@ -449,7 +451,7 @@ fn write_recovery_points<'a>(
     root: &Root,
     image: &Image,
     logs: impl Iterator<Item = &'a OpenedLog>,
-) -> Result<Vec<(TopicPartition, PartitionEnd)>, String> {
+) -> anyhow::Result<Vec<(TopicPartition, PartitionEnd)>> {
     let end = |opened: &OpenedLog| {
         let topic = &image.topic(opened.of.topic)?.name;
         let Some(Ok((log, _))) = &opened.opened else {
@@ -474,7 +476,7 @@ fn write_recovery_points<'a>(
     }
     let said: Vec<_> = ends.iter().map(|(_, end)| end.clone()).collect();
     for step in datadir::checkpoint_steps(&said) {
-        carry_out(data, &step).map_err(|error| format!("{step:?}: {error}"))?;
+        carry_out(data, &step).with_context(|| format!("{step:?}"))?;
     }
     Ok(ends)
 }
@@ -483,7 +485,8 @@ fn open_log(
     config: &Config,
     disk: &mut CountingDisk<'_>,
     image: &Image,
-    (dir, Recovered { root, histories, replayed, .. }): (DirIndex, &Recovered),
+    dir: DirIndex,
+    Recovered { root, histories, replayed, .. }: &Recovered,
     look_back: LookBack<'_>,
     live: &LivePartition,
     is_tiered: bool,

@@ -7,6 +7,7 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, KeySource, web};
 use ringlog_metrics::status::SharedStatus;
 
@@ -26,11 +27,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// # Errors
 /// A key set in a file is unusable. An address that does not answer is only reported, because a
 /// broker must be able to start while its identity provider is down.
-pub(super) fn start(config: &Config, status: &Arc<SharedStatus>) -> Result<(), String> {
+pub(super) fn start(config: &Config, status: &Arc<SharedStatus>) -> anyhow::Result<()> {
     for source in &config.logins.key_sources {
         let first = load(source);
         if let Some(why) = first.as_ref().err().filter(|_| source.url.starts_with("file:")) {
-            return Err(format!("{}: {why}", source.origin));
+            bail!("{}: {why:#}", source.origin);
         }
         report(source, status, &first);
         let source = source.clone();
@@ -38,7 +39,7 @@ pub(super) fn start(config: &Config, status: &Arc<SharedStatus>) -> Result<(), S
         std::thread::Builder::new()
             .name("signing-keys".into())
             .spawn(move || refresh(&source, &status, first.is_ok()))
-            .map_err(|error| format!("a thread cannot be started: {error}"))?;
+            .context("a thread cannot be started")?;
     }
     Ok(())
 }
@@ -64,7 +65,7 @@ fn refresh(source: &KeySource, status: &Weak<SharedStatus>, mut is_current: bool
 }
 
 /// Tells `/health` the result of a fetch, and logs it if it is a change.
-fn report(source: &KeySource, status: &SharedStatus, loaded: &Result<(), String>) {
+fn report(source: &KeySource, status: &SharedStatus, loaded: &anyhow::Result<()>) {
     let origin = &source.origin;
     let Err(why) = loaded else {
         if status.lock().key_problems.remove(origin).is_some() {
@@ -73,7 +74,7 @@ fn report(source: &KeySource, status: &SharedStatus, loaded: &Result<(), String>
         return;
     };
     let text = format!(
-        "The keys for OAUTHBEARER cannot be fetched ({origin}): {why}. Only tokens that were \
+        "The keys for OAUTHBEARER cannot be fetched ({origin}): {why:#}. Only tokens that were \
          signed with keys from an earlier fetch are accepted. Check the identity provider, and \
          that this node can reach it."
     );
@@ -82,13 +83,13 @@ fn report(source: &KeySource, status: &SharedStatus, loaded: &Result<(), String>
     }
 }
 
-fn load(source: &KeySource) -> Result<(), String> {
+fn load(source: &KeySource) -> anyhow::Result<()> {
     let json = match source.url.strip_prefix("file:") {
         Some(path) => std::fs::read(path.strip_prefix("//").unwrap_or(path))
-            .map_err(|error| format!("the file cannot be read: {error}"))?,
-        None => fetch(&source.url).map_err(web::explain)?,
+            .context("the file cannot be read")?,
+        None => fetch(&source.url).map_err(|error| anyhow!(web::explain(error)))?,
     };
-    source.keys.replace(&json).map(drop).map_err(str::to_string)
+    source.keys.replace(&json).map(drop).map_err(anyhow::Error::msg)
 }
 
 fn fetch(url: &str) -> Result<Vec<u8>, ureq::Error> {

@@ -1,12 +1,11 @@
 //! Carries out the changes to a directory that [`ringlog_partition::datadir`] has planned.
 
+use anyhow::Context;
 use ringlog_dirs::blocking::carry_out;
 use ringlog_partition::datadir::Step;
 use ringlog_shard::fs::DataDir;
 
 /// Takes the steps in order. The error names the file of the first step that has failed.
-pub(super) fn run_steps(data: &DataDir, steps: &[Step]) -> Result<(), String> {
-    steps.iter().try_for_each(|step| {
-        carry_out(data, step).map_err(|error| format!("{}: {error}", step.path()))
-    })
+pub(super) fn run_steps(data: &DataDir, steps: &[Step]) -> anyhow::Result<()> {
+    steps.iter().try_for_each(|step| carry_out(data, step).with_context(|| step.path().to_string()))
 }

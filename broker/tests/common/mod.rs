@@ -82,8 +82,8 @@ impl Embedded {
                     return (Embedded(Some(server)), config);
                 }
                 // Another test took the port after it was chosen. Retry with a new port.
-                Err(why) if why.contains("cannot listen") => {}
-                Err(why) => panic!("the broker does not start: {why}"),
+                Err(why) if format!("{why:#}").contains("cannot listen") => {}
+                Err(why) => panic!("the broker does not start: {why:#}"),
             }
         }
         panic!("no free ports");
@@ -144,7 +144,7 @@ impl Broker {
     pub fn refusal(path: &Path) -> String {
         match serve::start(resolve(path, &Options::default()), clocks()) {
             Ok(_) => panic!("a broker starts on {}", path.display()),
-            Err(why) => why,
+            Err(why) => format!("{why:#}"),
         }
     }
 
@@ -153,7 +153,7 @@ impl Broker {
         let dir = Dir::fresh();
         match serve::start(resolve(dir.path(), options), clocks()) {
             Ok(_) => panic!("a broker starts with {options:?}"),
-            Err(why) => why,
+            Err(why) => format!("{why:#}"),
         }
     }
 

@@ -104,7 +104,7 @@ fn only_contained_panics_are_survived() {
         a_request_panics();
         a_load_panics();
         a_share_partition_panics();
-        assert_eq!(contain(|| panic!("inside")), Err::<(), _>("inside".into()));
+        assert_eq!(contain::<()>(|| panic!("inside")).unwrap_err().message, "inside");
         panic!("the last panic");
     }
     let output = Command::new("sh")

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, EncodingKey};
-use ringlog_config::{Config, Flags, Machine, Sources};
+use ringlog_config::{Config, ConfigError, Flags, Machine, Sources};
 use ringlog_testkit::http;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::sasl_authenticate::{
@@ -40,7 +40,7 @@ listener.name.in.oauthbearer.sasl.oauthbearer.expected.issuer=issuer
 sasl.oauthbearer.expected.audience=other,kafka
 ";
 
-fn configure(file: &str, variables: &[(&str, &str)], flags: Flags) -> Result<Config, String> {
+fn configure(file: &str, variables: &[(&str, &str)], flags: Flags) -> Result<Config, ConfigError> {
     let mut sources = Sources::default();
     sources.add_file("server.properties", file.as_bytes());
     sources.add_environment(variables.iter().map(|(name, value)| (name.into(), value.into())));

@@ -1,13 +1,13 @@
 //! The settings for logins: which of them stop the start, and where PLAIN users come from.
 
-use ringlog_config::{Config, Flags, ListenerId};
+use ringlog_config::{Config, ConfigError, Flags, ListenerId};
 
 use super::{OAUTH, SASL, configure};
 use crate::common::Dir;
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
-fn resolve(file: &str, variables: &[(&str, &str)]) -> Result<Config, String> {
+fn resolve(file: &str, variables: &[(&str, &str)]) -> Result<Config, ConfigError> {
     configure(
         &format!("listeners=IN://127.0.0.1:1\nlog.dirs=/data\n{file}"),
         variables,
@@ -39,7 +39,7 @@ fn a_misspelled_or_unsupported_setting_stops_the_start_and_shows_no_secret() {
         (format!("{oauth}sasl.oauthbearer.expected.audience="), "needs this setting"),
         (format!("{oauth}sasl.oauthbearer.jwks.endpoint.url=ftp://a:x-secret@b"), "https:"),
     ] {
-        let error = resolve(&format!("{SASL}{more}"), &[]).map(drop).expect_err(&more);
+        let error = resolve(&format!("{SASL}{more}"), &[]).map(drop).expect_err(&more).to_string();
         assert!(error.contains(advice) && !error.contains("-secret"), "{more}: {error}");
     }
     let config = resolve(&format!("{SASL}delegation.token.secret.key=x-secret"), &[]).unwrap();
@@ -55,7 +55,13 @@ fn settings_that_no_listener_uses_are_a_mistake_unless_they_were_written_for_kaf
     assert!(warnings[0].contains("has no effect"), "{warnings:?}");
     assert!(configure("", &[], Flags { set: vec![line.into()], ..Flags::default() }).is_err());
     let without_password = Flags { add_user: Some("a".into()), ..Flags::default() };
-    assert!(configure("", &[], without_password).map(drop).unwrap_err().contains("password"));
+    assert!(
+        configure("", &[], without_password)
+            .map(drop)
+            .unwrap_err()
+            .to_string()
+            .contains("password")
+    );
 }
 
 #[test]

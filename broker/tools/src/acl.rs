@@ -113,29 +113,32 @@ pub struct Selection {
     resource_pattern_type: PatternType,
 }
 
-fn principal(text: &str) -> Result<String, String> {
+fn principal(text: &str) -> Result<String, Error> {
     if text.contains(':') {
         Ok(text.into())
     } else {
-        Err(format!("a principal has a type. Write User:{text}"))
+        Err(Error::invalid(format!("a principal has a type. Write User:{text}")))
     }
 }
 
 /// Brokers compare hosts as text, so an address is stored in the one form that can match.
-fn host(text: &str) -> Result<String, String> {
+fn host(text: &str) -> Result<String, Error> {
     match text.parse() {
         Ok(address) => Ok(ringlog_metadata::access::acls::host_text(address)),
         // The controller checks a range.
         Err(_) if text == WILDCARD || text.contains('/') => Ok(text.into()),
-        Err(_) => Err("expected an IP address, a range or *. A host name would never match".into()),
+        Err(_) => Err(Error::invalid(
+            "expected an IP address, a range or *. A host name would never match",
+        )),
     }
 }
 
-fn operation(text: &str) -> Result<Operation, String> {
+fn operation(text: &str) -> Result<Operation, Error> {
     let wanted = text.replace(['-', '_'], "");
     let names = Operation::EACH.map(|it| format!("{it:?}"));
     let at = names.iter().position(|name| name.eq_ignore_ascii_case(&wanted));
-    at.map(|at| Operation::EACH[at]).ok_or_else(|| format!("expected one of {}", names.join(", ")))
+    at.map(|at| Operation::EACH[at])
+        .ok_or_else(|| Error::invalid(format!("expected one of {}", names.join(", "))))
 }
 
 impl Resources {
@@ -161,7 +164,7 @@ fn or_any<T>(values: Vec<T>) -> Vec<Option<T>> {
 
 impl Selection {
     /// The numbers of the operations that the flags select on a resource.
-    fn operations(&self, kind: Option<ResourceKind>) -> Result<Vec<i8>, String> {
+    fn operations(&self, kind: Option<ResourceKind>) -> Result<Vec<i8>, Error> {
         use Operation::{All, Create, Describe, Read, Write};
         let (of_producer, of_consumer): (&[_], &[_]) = match kind {
             Some(ResourceKind::Topic) => (&[Write, Describe, Create], &[Read, Describe]),
@@ -175,19 +178,21 @@ impl Selection {
         if let Some(kind) = kind {
             if let Some(odd) = all.iter().find(|it| **it != All && !kind.operations().contains(it))
             {
-                return Err(format!(
+                return Err(Error::invalid(format!(
                     "the operation {odd:?} does not apply to a resource of type {kind:?}"
-                ));
+                )));
             }
             if all.is_empty() && (self.producer || self.consumer) {
-                return Err(format!("use --operation for a resource of type {kind:?}"));
+                return Err(Error::invalid(format!(
+                    "use --operation for a resource of type {kind:?}"
+                )));
             }
         }
         Ok(BTreeSet::from_iter(all.into_iter().map(|it| it as i8)).into_iter().collect())
     }
 
     /// One filter for each combination of the flags' values.
-    fn filters(&self) -> Result<Vec<DeleteAclsFilter>, String> {
+    fn filters(&self) -> Result<Vec<DeleteAclsFilter>, Error> {
         let allowed = self.allow_principal.iter().map(|it| (it, ALLOW));
         let principals = allowed.chain(self.deny_principal.iter().map(|it| (it, DENY)));
         let principals = or_any(principals.collect());
@@ -226,11 +231,10 @@ impl Selection {
 pub fn run(args: &AclArgs, out: &mut String) -> Result<(), Error> {
     let client = &mut Client::connect(&args.connect.bootstrap()?)?;
     let mut rows = BTreeSet::new();
-    let filters = |selection: &Selection| selection.filters().map_err(Error::invalid);
     let done = match &args.command {
-        AclCommand::Add(selection) => add(client, filters(selection)?, &mut rows),
+        AclCommand::Add(selection) => add(client, selection.filters()?, &mut rows),
         AclCommand::List { principal, resources } => list(client, principal, resources, &mut rows),
-        AclCommand::Delete(selection) => delete(client, filters(selection)?, &mut rows),
+        AclCommand::Delete(selection) => delete(client, selection.filters()?, &mut rows),
     };
     if done.is_ok() || !rows.is_empty() {
         out.push_str(&table::render(&HEAD, &Vec::from_iter(rows.into_iter().map(Acl::cells))));
@@ -272,7 +276,7 @@ impl Acl {
     /// # Errors
     /// A field is not valid, or the caller lacks Alter on the cluster.
     pub fn add(&self, client: &mut Client) -> Result<(), Error> {
-        let host_filter = Some(host(&self.host).map_err(Error::invalid)?);
+        let host_filter = Some(host(&self.host)?);
         add(client, vec![DeleteAclsFilter { host_filter, ..self.filter()? }], &mut Rows::new())
     }
 
@@ -298,9 +302,9 @@ impl Acl {
                 &self.pattern,
                 [("literal", LITERAL), ("prefixed", PREFIXED)],
             )?,
-            principal_filter: Some(principal(&self.principal).map_err(Error::invalid)?),
+            principal_filter: Some(principal(&self.principal)?),
             host_filter: Some(self.host.clone()),
-            operation: operation(&self.operation).map_err(Error::invalid)? as i8,
+            operation: operation(&self.operation)? as i8,
             permission_type: choose(&self.permission, [("allow", ALLOW), ("deny", DENY)])?,
         })
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use ringlog_client::{Admin, Bootstrap, Error, Result, Security};
+use ringlog_client::{Admin, Bootstrap, Result, Security};
 
 /// The options with which a command reaches a cluster.
 #[derive(Args, Clone, Debug)]
@@ -66,9 +66,9 @@ impl SecurityArgs {
     pub fn bootstrap(&self, addresses: &str) -> Result<Bootstrap> {
         let plain = Bootstrap::new(addresses);
         let Some(path) = &self.command_config else { return Ok(plain) };
-        let in_file = |why: String| Error::invalid(format!("{path}: {why}"));
-        let warn = |warning| eprintln!("ringlog: {}", in_file(warning));
-        let Security { tls, credentials } = Security::read(path, warn).map_err(in_file)?;
+        let warn = |warning| eprintln!("ringlog: {path}: {warning}");
+        let Security { tls, credentials } =
+            Security::read(path, warn).map_err(|error| error.about(path))?;
         Ok(plain.with_tls(tls).with_credentials(credentials))
     }
 }

@@ -166,7 +166,9 @@ impl Printer<'_> {
         match (payload.readable(), &payload.decoded) {
             (Some(text), _) if self.is_terminal => write!(self.out, "{}", printable(text)),
             (Some(json), _) => write!(self.out, "{json}"),
-            (None, Some(Err(why))) => write!(self.out, "0x{} ({})", payload.hex(), printable(why)),
+            (None, Some(Err(why))) => {
+                write!(self.out, "0x{} ({})", payload.hex(), printable(&why.0))
+            }
             (None, _) => write!(self.out, "0x{}", payload.hex()),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context;
 use clap::{Args, Subcommand};
 use ringlog_client::{
     Admin, Error, Group, GroupPartition, Member, ResetPartition, ResetPlan, ResetTarget, Result,
@@ -106,12 +107,12 @@ impl TargetArgs {
 }
 
 /// Reads `TOPIC` or `TOPIC:0,1`.
-fn selection(text: &str) -> std::result::Result<Selection, String> {
+fn selection(text: &str) -> anyhow::Result<Selection> {
     let Some((topic, indexes)) = text.split_once(':') else {
         return Ok(Selection { topic: text.into(), partitions: Vec::new() });
     };
     let partitions: Option<_> = indexes.split(',').map(|index| index.parse().ok()).collect();
-    let partitions = partitions.ok_or("expected a topic, or partitions as in orders:0,2")?;
+    let partitions = partitions.context("expected a topic, or partitions as in orders:0,2")?;
     Ok(Selection { topic: topic.into(), partitions })
 }
 

@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_client::{Error, Message, NewMessage, Payload, Result, Uncommitted};
+use ringlog_client::{Error, Message, NewMessage, Payload, Result, Uncommitted, Undecodable};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -28,7 +28,7 @@ pub struct Line {
     value_decoded: Option<Box<RawValue>>,
     /// Why the key or the value could not be decoded.
     #[serde(skip_serializing_if = "Option::is_none")]
-    problem: Option<String>,
+    problem: Option<Undecodable>,
     #[serde(skip_serializing_if = "Option::is_none")]
     transaction: Option<Uncommitted>,
     /// Whether a part of the message is missing.

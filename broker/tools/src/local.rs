@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, bail};
 use clap::Args;
 use ringlog_client::now;
 use rustix::process::{Pid, Signal, kill_process};
@@ -94,16 +95,13 @@ impl LocalArgs {
     ///
     /// # Errors
     /// The node has ended with an error of its own, which a restart would only repeat.
-    fn supervise(&self, node: &mut Node) -> Result<(), String> {
+    fn supervise(&self, node: &mut Node) -> anyhow::Result<()> {
         let id = node.id;
-        match (node.process.try_wait().map_err(|error| error.to_string())?, node.restarts_at) {
+        match (node.process.try_wait()?, node.restarts_at) {
             (Some(status), _) if status.code().is_some_and(|code| code != 0) => {
                 let log = std::fs::read_to_string(self.log_path(id)).unwrap_or_default();
                 let last = log.lines().last().unwrap_or_default().trim_start_matches("ringlog: ");
-                return Err(format!(
-                    "node {id} has failed: {last} (see {})",
-                    self.log_path(id).display()
-                ));
+                bail!("node {id} has failed: {last} (see {})", self.log_path(id).display());
             }
             (Some(_), None) => {
                 println!(
@@ -112,9 +110,7 @@ impl LocalArgs {
                 );
                 node.restarts_at = Some(now() + RESTART_AFTER);
             }
-            (Some(_), Some(at)) if at <= now() => {
-                *node = self.start(id).map_err(|it| it.to_string())?
-            }
+            (Some(_), Some(at)) if at <= now() => *node = self.start(id)?,
             _ => {}
         }
         Ok(())
@@ -125,17 +121,15 @@ impl LocalArgs {
 ///
 /// # Errors
 /// A node cannot start, or has failed.
-pub fn run(args: &LocalArgs) -> Result<(), String> {
+pub fn run(args: &LocalArgs) -> anyhow::Result<()> {
     let is_stopping = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
-        signal_hook::flag::register(signal, Arc::clone(&is_stopping))
-            .map_err(|it| it.to_string())?;
+        signal_hook::flag::register(signal, Arc::clone(&is_stopping))?;
     }
     let bootstrap = (1..=args.nodes).map(|id| args.address(id, 0)).collect::<Vec<_>>().join(",");
     let brokers = args.security.bootstrap(&bootstrap)?;
     let nodes: Result<Vec<Node>, _> = (1..=args.nodes).map(|id| args.start(id)).collect();
-    let mut nodes =
-        nodes.map_err(|error| format!("--data-dir {}: {error}", args.data_dir.display()))?;
+    let mut nodes = nodes.with_context(|| format!("--data-dir {}", args.data_dir.display()))?;
     let mut outcome = Ok(());
     let mut goes_on = || {
         if outcome.is_ok() {

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use clap::{Args, ValueEnum};
 use ureq::tls::TlsConfig;
 
@@ -39,9 +40,9 @@ enum Question {
 ///
 /// # Errors
 /// Fails if the broker does not answer, or answers with another status than 200.
-pub fn run(args: &ProbeArgs, out: &mut String) -> Result<(), String> {
+pub fn run(args: &ProbeArgs, out: &mut String) -> anyhow::Result<()> {
     if args.http_listen == "none" {
-        return Err("the probe needs the broker's HTTP port, but --http-listen is none".into());
+        bail!("the probe needs the broker's HTTP port, but --http-listen is none");
     }
     let (path, state) = match args.question {
         Question::Ready => ("ready", "ready"),
@@ -66,14 +67,14 @@ pub fn run(args: &ProbeArgs, out: &mut String) -> Result<(), String> {
         .build()
         .new_agent();
     let no_answer = |error: ureq::Error| {
-        format!("{url} does not answer ({error}). Start the broker, or give its --http-listen")
+        anyhow!("{url} does not answer ({error}). Start the broker, or give its --http-listen")
     };
     let mut response = agent.get(&url).call().map_err(no_answer)?;
     let body = response.body_mut().read_to_string().map_err(no_answer)?;
     let _ = writeln!(out, "{}", body.trim_end());
     match response.status().as_u16() {
         200 => Ok(()),
-        status => Err(format!("the broker is not {state}: {url} answers {status}")),
+        status => Err(anyhow!("the broker is not {state}: {url} answers {status}")),
     }
 }
 

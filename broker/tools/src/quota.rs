@@ -1,5 +1,6 @@
 //! The commands of `ringlog quota`.
 
+use anyhow::Context;
 use clap::{Args, Subcommand};
 use ringlog_client::{Client, Error, check};
 use ringlog_metadata::quota::{CLIENT_ID, Entity, IP, Quota, USER};
@@ -107,11 +108,11 @@ impl EntityArgs {
     }
 }
 
-fn name_and_value(text: &str) -> Result<(String, f64), String> {
+fn name_and_value(text: &str) -> anyhow::Result<(String, f64)> {
     let pair = text.split_once('=').and_then(|(name, value)| Some((name, value.parse().ok()?)));
     let example =
         || format!("expected a quota and a number, such as {}=1000000", Quota::Produce.name());
-    pair.map(|(name, value)| (name.to_string(), value)).ok_or_else(example)
+    pair.map(|(name, value)| (name.to_string(), value)).with_context(example)
 }
 
 /// Runs a command, and writes its result to `out`.

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use anyhow::Context;
 use chrono::{DateTime, Datelike, SecondsFormat};
 use regex::Regex;
 use ringlog_client::wall_ms;
@@ -33,17 +34,16 @@ fn parse_date(text: &str) -> Option<i64> {
 ///
 /// # Errors
 /// The text has none of these forms.
-pub fn parse(text: &str) -> Result<i64, String> {
+pub fn parse(text: &str) -> anyhow::Result<i64> {
     let ago = UNITS.iter().find_map(|(name, unit)| {
         let count: u32 = text.strip_suffix(name)?.parse().ok()?;
         Some(wall_ms() - i64::from(count) * unit)
     });
     let time = ago.or(text.parse().ok().filter(|ms| *ms >= 0)).or_else(|| parse_date(text));
-    time.ok_or_else(|| {
+    time.context(
         "expected a time such as 2026-12-24T18:00:00Z, a duration before now such as 90s, 15m, 2h \
-         or 7d, or milliseconds since 1970"
-            .into()
-    })
+         or 7d, or milliseconds since 1970",
+    )
 }
 
 /// Writes a time in UTC, as in `2026-12-24T18:00:00.000Z`. A time that is no date stays a number.

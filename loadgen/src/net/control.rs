@@ -151,7 +151,7 @@ fn explain(CallError { api, version, cause }: CallError, peer: &str) -> Error {
 }
 
 /// Reads the file of `--command-config`, and warns of the settings that have no effect.
-pub fn read_security(path: &str) -> Result<Security, String> {
+pub fn read_security(path: &str) -> ringlog_client::Result<Security> {
     Security::read(path, |warning| say!("ringlog-loadgen: {path}: {warning}"))
 }
 

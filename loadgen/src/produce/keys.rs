@@ -5,6 +5,7 @@
 
 use std::str::FromStr;
 
+use anyhow::{anyhow, bail};
 use fastrand::Rng;
 
 /// The maximum number of keys. An `f64` represents all integers up to 2^53 exactly.
@@ -27,11 +28,11 @@ pub enum Keys {
 }
 
 impl FromStr for Keys {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Keys, String> {
+    fn from_str(text: &str) -> anyhow::Result<Keys> {
         let wrong =
-            || "expected none, uniform:COUNT, cycle:COUNT or zipf:COUNT[:EXPONENT]".to_owned();
+            || anyhow!("expected none, uniform:COUNT, cycle:COUNT or zipf:COUNT[:EXPONENT]");
         let count = |digits: &str| match digits.parse() {
             Ok(count) if (1..=KEYS_MAX).contains(&count) => Ok(count),
             _ => Err(wrong()),
@@ -46,9 +47,7 @@ impl FromStr for Keys {
                     None => (rest, EXPONENT_DEFAULT),
                 };
                 if !(exponent > 0.0 && exponent <= 10.0) {
-                    return Err(format!(
-                        "zipf: expected an exponent above 0, at most 10: {text:?}"
-                    ));
+                    bail!("zipf: expected an exponent above 0, at most 10: {text:?}");
                 }
                 Ok(Keys::Zipf(count(digits)?, exponent))
             }
@@ -160,9 +159,9 @@ mod tests {
             ("uniform:1000", Keys::Uniform(1000)),
             ("zipf:50:1.2", Keys::Zipf(50, 1.2)),
         ] {
-            assert_eq!(text.parse(), Ok(keys));
+            assert_eq!(text.parse::<Keys>().unwrap(), keys);
         }
-        assert_eq!("zipf:50".parse(), Ok(Keys::Zipf(50, EXPONENT_DEFAULT)));
+        assert_eq!("zipf:50".parse::<Keys>().unwrap(), Keys::Zipf(50, EXPONENT_DEFAULT));
         for text in ["", "uniform", "uniform:0", "zipf:5:0", "zipf:5:x", "zipf:5:NaN", "even:4"] {
             assert!(text.parse::<Keys>().is_err(), "{text}");
         }

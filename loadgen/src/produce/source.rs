@@ -32,10 +32,12 @@ const DEVIATION_MAX: f64 = 0.1;
 /// producers form pairs, in which one takes over some events of the other, the same in every run.
 fn events_taken_over(number: u64, producers: u64, mean: u64) -> i64 {
     let events = (Rng::with_seed(number / 2).f64() * DEVIATION_MAX * mean as f64) as i64;
-    match number.is_multiple_of(2) {
-        true if number + 1 == producers => 0,
-        true => events,
-        false => -events,
+    if !number.is_multiple_of(2) {
+        -events
+    } else if number + 1 == producers {
+        0
+    } else {
+        events
     }
 }
 
@@ -81,7 +83,8 @@ impl Source {
     pub fn new(
         options: &Options,
         batches: &Batches,
-        (number, producers): (u64, u64),
+        number: u64,
+        producers: u64,
         partitions: usize,
         leaders: usize,
     ) -> Source {
@@ -245,7 +248,7 @@ mod tests {
             request_messages: u64::MAX,
         };
         let count = options.producing.producers as u64;
-        let source = |number| Source::new(&options, &batches, (number, count), PARTITIONS, 1);
+        let source = |number| Source::new(&options, &batches, number, count, PARTITIONS, 1);
         (0..count).map(|it| (source(it), Accumulator::new(limits, &[1; PARTITIONS]))).collect()
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use anyhow::{Context, anyhow, bail};
 use yaml_rust2::{Yaml, YamlLoader};
 
 /// The numeric keys, each with its option and the factor between their units.
@@ -19,10 +20,10 @@ const NUMBERS: [(&str, &str, i64); 10] = [
 ];
 
 /// Translates the `text` of the file at `path` into options.
-pub fn words(text: &str, path: &Path) -> Result<Vec<String>, String> {
-    let documents = YamlLoader::load_from_str(text).map_err(|error| error.to_string())?;
+pub fn words(text: &str, path: &Path) -> anyhow::Result<Vec<String>> {
+    let documents = YamlLoader::load_from_str(text)?;
     let [file @ Yaml::Hash(entries)] = &documents[..] else {
-        return Err("expected one mapping of keys to values".into());
+        bail!("expected one mapping of keys to values");
     };
     let is_randomized = file["useRandomizedPayloads"] == Yaml::Boolean(true);
     let number = |value: &Yaml| value.as_f64().or(value.as_i64().map(|it| it as f64));
@@ -36,27 +37,31 @@ pub fn words(text: &str, path: &Path) -> Result<Vec<String>, String> {
             "randomizedPayloadPoolSize" => {}
             "useRandomizedPayloads" if is_randomized => {
                 let fraction = number(&file["randomBytesRatio"]);
-                let fraction = fraction.ok_or(wrong("a number in `randomBytesRatio`"))?;
+                let fraction = fraction.with_context(|| wrong("a number in `randomBytesRatio`"))?;
                 words.push(format!("--payload=random:{fraction}"));
             }
-            "useRandomizedPayloads" => drop(value.as_bool().ok_or(wrong("true or false"))?),
+            "useRandomizedPayloads" => {
+                value.as_bool().with_context(|| wrong("true or false"))?;
+            }
             "payloadFile" if is_randomized => {}
-            "payloadFile" => words.push(payload(value.as_str().ok_or(wrong("a path"))?, path)?),
+            "payloadFile" => {
+                words.push(payload(value.as_str().with_context(|| wrong("a path"))?, path)?)
+            }
             "backlogDrainRatio" if number(value) == Some(1.0) => {}
             "backlogDrainRatio" => {
-                return Err(wrong("1, because consumers read the whole backlog"));
+                bail!(wrong("1, because consumers read the whole backlog"));
             }
             "keyDistributor" => words.push(match value.as_str() {
                 Some("NO_KEY") => "--keys=none".into(),
                 Some("KEY_ROUND_ROBIN") => "--keys=cycle:10000".into(),
                 Some("RANDOM_NANO") => "--keys=uniform:10000".into(),
-                _ => return Err(wrong("NO_KEY, KEY_ROUND_ROBIN or RANDOM_NANO")),
+                _ => bail!(wrong("NO_KEY, KEY_ROUND_ROBIN or RANDOM_NANO")),
             }),
             "consumerPerSubscription" if file["subscriptionsPerTopic"] == Yaml::Integer(0) => {}
             _ => {
                 let known = NUMBERS.iter().find(|known| known.0 == key);
-                let (_, option, factor) = known.ok_or(format!("unknown key `{key}`"))?;
-                let amount = value.as_i64().ok_or(wrong("a whole number"))?;
+                let (_, option, factor) = known.with_context(|| format!("unknown key `{key}`"))?;
+                let amount = value.as_i64().with_context(|| wrong("a whole number"))?;
                 words.push(format!("--{option}={}", amount.saturating_mul(*factor)));
             }
         }
@@ -65,14 +70,14 @@ pub fn words(text: &str, path: &Path) -> Result<Vec<String>, String> {
 }
 
 /// Finds the payload file. The benchmark keeps those in a folder `payload` at its root.
-fn payload(file: &str, workload: &Path) -> Result<String, String> {
-    let workload = std::path::absolute(workload).map_err(|error| error.to_string())?;
+fn payload(file: &str, workload: &Path) -> anyhow::Result<String> {
+    let workload = std::path::absolute(workload)?;
     let mut folders = workload.ancestors().skip(1).chain([Path::new(".")]);
     match folders.find(|folder| folder.join(file).is_file()) {
         Some(root) => match file.strip_prefix("payload/") {
             Some(name) => super::sample_word(&root.join("payload"), Path::new(name)),
-            None => Err("`payloadFile`: expected a file in the folder `payload`".into()),
+            None => Err(anyhow!("`payloadFile`: expected a file in the folder `payload`")),
         },
-        None => Err(format!("`payloadFile`: no folder above the workload file has {file}")),
+        None => Err(anyhow!("`payloadFile`: no folder above the workload file has {file}")),
     }
 }

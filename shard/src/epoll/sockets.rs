@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, SocketFlags};
 
 use crate::buf::Landing;
-use crate::uring::{self, Group, RingConfig, SendBatch, with_descriptor};
+use crate::uring::{self, BufferConfig, Group, RingConfig, SendBatch, with_descriptor};
 
 pub(super) type Completion = uring::Completion<OwnedFd, Received>;
 
@@ -57,7 +57,7 @@ struct Buffers {
 }
 
 impl Buffers {
-    fn new((count, bytes): (u16, usize)) -> Buffers {
+    fn new(BufferConfig { count, bytes }: BufferConfig) -> Buffers {
         Buffers { free: Vec::new(), unallocated: count, bytes }
     }
 

@@ -7,13 +7,15 @@ use std::sync::{Arc, RwLock};
 use super::*;
 use crate::buf::{BLOCK_BYTES, CHUNK_BYTES_MIN, Pool};
 use crate::fs::OpenMode;
+use crate::uring::BufferConfig;
 use crate::uring::OutPiece;
 
 const BUFFER_BYTES: usize = 16;
 
 /// A ring with one receive buffer in each group.
 fn ring() -> Ring {
-    let config = RingConfig { entries: 8, large: (1, BUFFER_BYTES), small: (1, BUFFER_BYTES) };
+    let buffers = BufferConfig { count: 1, bytes: BUFFER_BYTES };
+    let config = RingConfig { entries: 8, large: buffers, small: buffers };
     Ring::new(config, FileThreads::start(&Default::default()).unwrap(), &EventFd::new().unwrap())
         .unwrap()
 }

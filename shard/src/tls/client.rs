@@ -1,6 +1,7 @@
 //! The side of TLS that opens a connection.
 
 use std::fmt;
+use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -26,8 +27,10 @@ impl ClientTls {
     ///
     /// # Errors
     /// As [`Material::load`].
-    pub fn from_settings(setting: &dyn Fn(&str) -> Option<String>) -> Result<ClientTls, String> {
-        Ok(ClientTls::new(&Material::load(setting)?)?)
+    pub fn from_settings(
+        setting: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<ClientTls, SettingError> {
+        ClientTls::new(&Material::load(setting)?)
     }
 
     /// A client that trusts the trust store of `material`, or else the system's authorities.
@@ -49,13 +52,14 @@ impl ClientTls {
     ///
     /// # Errors
     /// None of these certificates is usable.
-    pub fn without_certificate(material: &Material) -> Result<ClientTls, String> {
+    pub fn without_certificate(material: &Material) -> Result<ClientTls, SettingError> {
         let others = match material.trust {
             Some(_) => material.trusted.clone(),
             None => system_certificates().unwrap_or_default(),
         };
-        let trust = Trust::new(&[&material.chain[..], &others].concat())?;
-        Ok(ClientTls::build(material, Arc::new(trust), None)?)
+        let trust = Trust::new(&[&material.chain[..], &others].concat())
+            .map_err(about("ssl.truststore.location"))?;
+        ClientTls::build(material, Arc::new(trust), None)
     }
 
     fn build(
@@ -92,10 +96,11 @@ impl ClientTls {
     ///
     /// # Errors
     /// `host` is neither.
-    pub fn connection(&self, host: &str) -> Result<ClientConnection, String> {
-        let name = ServerName::try_from(host.to_string())
-            .map_err(|_| format!("{host:?} is not a host name that a certificate can have"))?;
-        ClientConnection::new(self.config(), name).map_err(|error| error.to_string())
+    pub fn connection(&self, host: &str) -> io::Result<ClientConnection> {
+        let name = ServerName::try_from(host.to_string()).map_err(|_| {
+            io::Error::other(format!("{host:?} is not a host name that a certificate can have"))
+        })?;
+        ClientConnection::new(self.config(), name).map_err(io::Error::other)
     }
 
     fn config(&self) -> Arc<ClientConfig> {

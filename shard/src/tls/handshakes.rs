@@ -57,19 +57,14 @@ impl<C> Step<C> {
         let Step { conn, mut session, bytes } = self;
         let mut plaintext = Vec::new();
         let opened = open(&mut session, &bytes, |more| plaintext.extend_from_slice(more));
-        let outcome = opened.and_then(|has_peer_closed| match session.is_handshaking() {
-            true if has_peer_closed => Err(CLOSED_EARLY),
-            true => Ok(None),
-            false => {
-                let own = session.peer_certificates().and_then(<[_]>::first);
-                let own = own.map(|der| Certificate::parse(der)).transpose();
-                let own = own.map_err(|_| "the peer's certificate is malformed")?;
-                Ok(Some(Completed {
-                    subject: own.map(|it| it.subject),
-                    plaintext,
-                    has_peer_closed,
-                }))
+        let outcome = opened.and_then(|has_peer_closed| {
+            if session.is_handshaking() {
+                return if has_peer_closed { Err(CLOSED_EARLY) } else { Ok(None) };
             }
+            let own = session.peer_certificates().and_then(<[_]>::first);
+            let own = own.map(|der| Certificate::parse(der)).transpose();
+            let own = own.map_err(|_| "the peer's certificate is malformed")?;
+            Ok(Some(Completed { subject: own.map(|it| it.subject), plaintext, has_peer_closed }))
         });
         Done { conn, session, outcome }
     }

@@ -11,12 +11,13 @@ use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
 use pkcs8::der::asn1::AnyRef;
 use pkcs8::der::{Decode, SliceReader};
 
+use super::stores::StoreError;
+
 /// The first bytes of a JKS file.
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const PHRASE: &[u8] = b"Mighty Aphrodite";
 const KEY: u32 = 1;
 const TRUSTED: u32 = 2;
-const MALFORMED: &str = "this JKS file is damaged or incomplete";
 
 /// The entries of a file. Keys and certificates are in DER.
 #[derive(Default)]
@@ -35,13 +36,14 @@ fn utf16(password: &str) -> Vec<u8> {
 }
 
 /// Reads a file. As in Java, its checksum is verified only if there is a password.
-pub(super) fn read<'a>(file: &'a [u8], password: &str) -> Result<Entries<'a>, &'static str> {
-    let (content, checksum) = file.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(MALFORMED)?;
-    let entries = Reader(content).entries().ok_or(MALFORMED)?;
+pub(super) fn read<'a>(file: &'a [u8], password: &str) -> Result<Entries<'a>, StoreError> {
+    let (content, checksum) =
+        file.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(StoreError::JksMalformed)?;
+    let entries = Reader(content).entries().ok_or(StoreError::JksMalformed)?;
     if password.is_empty() || sha1(&[&utf16(password), PHRASE, content]) == checksum {
         Ok(entries)
     } else {
-        Err("the store's password is wrong, or the file is damaged")
+        Err(StoreError::JksPassword)
     }
 }
 

@@ -11,7 +11,7 @@ use rustls::time_provider::TimeProvider;
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 
 use super::certificate::Certificate;
-use super::stores::{self, Passwords, Store};
+use super::stores::{self, Passwords, Store, StoreError};
 use super::trust::Trust;
 use crate::seam;
 
@@ -82,7 +82,8 @@ pub struct Material {
 }
 
 /// A TLS setting, or a file that it names, cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{setting}: {why}")]
 pub struct SettingError {
     /// The name of the setting, without a listener's prefix.
     pub setting: &'static str,
@@ -90,10 +91,25 @@ pub struct SettingError {
     pub why: String,
 }
 
-impl From<SettingError> for String {
-    fn from(SettingError { setting, why }: SettingError) -> String {
-        format!("{setting}: {why}")
-    }
+/// Why a TLS setting cannot have a value.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "each message describes its variant")]
+pub enum ValueError {
+    #[error(
+        "expected PEM text up to its END line. In a properties file, end each line of the value \
+         but the last with a backslash"
+    )]
+    IncompletePem,
+    #[error("Ringlog supports only {}, found {value:?}", .valid.join(", "))]
+    Unsupported { valid: &'static [&'static str], value: String },
+    #[error("expected TLSv1.2 or TLSv1.3, found {name:?}")]
+    UnknownVersion { name: String },
+    #[error("Ringlog needs TLSv1.2 or TLSv1.3")]
+    NoVersion,
+    #[error("{name:?} is unknown. Ringlog has {supported}")]
+    UnknownSuite { name: String, supported: String },
+    #[error("Ringlog has none of these. It has {supported}")]
+    NoSuite { supported: String },
 }
 
 impl Material {
@@ -139,7 +155,9 @@ impl Material {
     pub fn fingerprint(setting: &dyn Fn(&str) -> Option<String>) -> u64 {
         let mut hasher = DefaultHasher::new();
         SETTINGS.map(|(name, _)| setting(name)).hash(&mut hasher);
-        let read = |name| setting(name).map(|path| stores::read_file(&path));
+        let read = |name| {
+            setting(name).map(|path| stores::read_file(&path).map_err(|why| why.to_string()))
+        };
         [KEY_STORE, TRUST_STORE].map(read).hash(&mut hasher);
         hasher.finish()
     }
@@ -166,7 +184,7 @@ impl Material {
 ///
 /// # Errors
 /// What is wrong with the value. The text quotes no secret.
-pub fn check_setting(name: &str, value: &str) -> Result<(), String> {
+pub fn check_setting(name: &str, value: &str) -> Result<(), ValueError> {
     let valid = SETTINGS.iter().find(|it| it.0 == name).map_or(&[][..], |it| it.1);
     let is_valid = valid.is_empty() || valid.iter().any(|it| it.eq_ignore_ascii_case(value));
     match name {
@@ -174,12 +192,10 @@ pub fn check_setting(name: &str, value: &str) -> Result<(), String> {
         CIPHER_SUITES => cipher_suites(value).map(drop),
         PROTOCOLS => versions(value).map(drop),
         INLINE_KEY | INLINE_CHAIN | INLINE_TRUSTED if !value.contains("-----END") => {
-            Err("expected PEM text up to its END line. In a properties file, end each line of \
-                 the value but the last with a backslash"
-                .into())
+            Err(ValueError::IncompletePem)
         }
         _ if is_valid => Ok(()),
-        _ => Err(format!("Ringlog supports only {}, found {value:?}", valid.join(", "))),
+        _ => Err(ValueError::Unsupported { valid, value: value.into() }),
     }
 }
 
@@ -193,21 +209,21 @@ fn items(list: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Versions before 1.2 are skipped. Java has them switched off too.
-fn versions(list: &str) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+fn versions(list: &str) -> Result<Vec<&'static SupportedProtocolVersion>, ValueError> {
     let mut versions = Vec::new();
     for name in items(if list.is_empty() { "TLSv1.3,TLSv1.2" } else { list }) {
         match name {
             "TLSv1.3" => versions.push(&version::TLS13),
             "TLSv1.2" => versions.push(&version::TLS12),
             "TLSv1.1" | "TLSv1" => {}
-            _ => return Err(format!("expected TLSv1.2 or TLSv1.3, found {name:?}")),
+            _ => return Err(ValueError::UnknownVersion { name: name.into() }),
         }
     }
-    if versions.is_empty() { Err("Ringlog needs TLSv1.2 or TLSv1.3".into()) } else { Ok(versions) }
+    if versions.is_empty() { Err(ValueError::NoVersion) } else { Ok(versions) }
 }
 
 /// The list says what is allowed, so Java's older suites, which rustls lacks, are skipped.
-fn cipher_suites(list: &str) -> Result<Vec<SupportedCipherSuite>, String> {
+fn cipher_suites(list: &str) -> Result<Vec<SupportedCipherSuite>, ValueError> {
     const OLDER: [&str; 5] = ["_CBC_", "TLS_DHE_", "TLS_ECDH_", "TLS_RSA_", "_SCSV"];
     let all = aws_lc_rs::DEFAULT_CIPHER_SUITES;
     if list.is_empty() {
@@ -220,19 +236,17 @@ fn cipher_suites(list: &str) -> Result<Vec<SupportedCipherSuite>, String> {
         match all.iter().find(|suite| name_of(suite) == name) {
             Some(suite) => suites.push(*suite),
             None if OLDER.iter().any(|part| name.contains(part)) => {}
-            None => return Err(format!("{name:?} is unknown. Ringlog has {}", supported())),
+            None => {
+                return Err(ValueError::UnknownSuite { name: name.into(), supported: supported() });
+            }
         }
     }
-    if suites.is_empty() {
-        Err(format!("Ringlog has none of these. It has {}", supported()))
-    } else {
-        Ok(suites)
-    }
+    if suites.is_empty() { Err(ValueError::NoSuite { supported: supported() }) } else { Ok(suites) }
 }
 
-fn parse_all(certificates: &[Vec<u8>]) -> Result<Vec<Certificate>, String> {
+fn parse_all(certificates: &[Vec<u8>]) -> Result<Vec<Certificate>, StoreError> {
     let parsed = certificates.iter().map(|der| Certificate::parse(der));
-    parsed.collect::<Result<_, _>>().map_err(|error| format!("a certificate is malformed: {error}"))
+    parsed.collect::<Result<_, _>>().map_err(StoreError::MalformedCertificate)
 }
 
 fn key_store(
@@ -245,9 +259,9 @@ fn key_store(
         (None, None, None) => return Ok(None),
         (Some(path), None, None) => (KEY_STORE, Store::of_file(&path, passwords)),
         (None, Some(key), Some(chain)) => (INLINE_KEY, Store::of_pem(&(key + &chain), passwords)),
-        (Some(_), ..) => (KEY_STORE, Err(format!("give either this or {INLINE_KEY}, not both"))),
-        (None, Some(_), None) => (INLINE_KEY, Err(format!("this needs {INLINE_CHAIN}"))),
-        (None, None, Some(_)) => (INLINE_CHAIN, Err(format!("this needs {INLINE_KEY}"))),
+        (Some(_), ..) => (KEY_STORE, Err(StoreError::ConflictsWith(INLINE_KEY))),
+        (None, Some(_), None) => (INLINE_KEY, Err(StoreError::Needs(INLINE_CHAIN))),
+        (None, None, Some(_)) => (INLINE_CHAIN, Err(StoreError::Needs(INLINE_KEY))),
     };
     store.and_then(|store| identity(store, provider)).map(Some).map_err(about(name))
 }
@@ -256,15 +270,12 @@ fn key_store(
 fn identity(
     store: Store,
     provider: &CryptoProvider,
-) -> Result<(Vec<Certificate>, CertifiedKey), String> {
-    let key = store.keys.into_iter().next().ok_or("the store has no private key")?;
-    let key = provider.key_provider.load_private_key(key).map_err(|_| {
-        "the private key is malformed, or is not one of RSA (2048 to 8192 bits), ECDSA (P-256, \
-         P-384, P-521) and Ed25519"
-    })?;
+) -> Result<(Vec<Certificate>, CertifiedKey), StoreError> {
+    let key = store.keys.into_iter().next().ok_or(StoreError::NoKey)?;
+    let key = provider.key_provider.load_private_key(key).map_err(|_| StoreError::UnusableKey)?;
     let mut others = parse_all(&store.certificates)?;
     let is_own = |it: &Certificate| key.public_key().is_some_and(|own| own[..] == it.public_key);
-    let own = others.iter().position(is_own).ok_or("no certificate belongs to the private key")?;
+    let own = others.iter().position(is_own).ok_or(StoreError::KeyWithoutCertificate)?;
     let mut chain = vec![others.remove(own)];
     while let Some(last) = chain.last().filter(|last| last.issuer != last.subject)
         && let Some(issuer) = others.iter().position(|it| it.subject == last.issuer)
@@ -282,7 +293,7 @@ fn trust_store(given: Lookup<'_>) -> Result<Option<(Vec<Certificate>, Trust)>, S
         (None, None) => return Ok(None),
         (Some(path), None) => (TRUST_STORE, Store::of_file(&path, passwords)),
         (None, Some(text)) => (INLINE_TRUSTED, Store::of_pem(&text, passwords)),
-        _ => (TRUST_STORE, Err(format!("give either this or {INLINE_TRUSTED}, not both"))),
+        _ => (TRUST_STORE, Err(StoreError::ConflictsWith(INLINE_TRUSTED))),
     };
     let trusted = certificates_of(&store.map_err(about(name))?);
     let trust = Trust::new(&trusted).map_err(about(name))?;

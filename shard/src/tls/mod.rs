@@ -29,5 +29,5 @@ pub use rustls;
 pub use self::certificate::Certificate;
 pub use self::client::ClientTls;
 pub use self::failure::explain;
-pub use self::material::{Material, SETTINGS, SettingError, check_setting};
+pub use self::material::{Material, SETTINGS, SettingError, ValueError, check_setting};
 pub use self::server::ServerTls;

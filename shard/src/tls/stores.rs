@@ -1,6 +1,8 @@
 //! Reads key stores and trust stores. The first bytes of a store tell its format, and
 //! `ssl.keystore.type` does not: Java's `keytool` writes PKCS12 into files named `.jks`.
 
+use std::io;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use p12_keystore::Pkcs12Archive;
@@ -38,45 +40,102 @@ pub(super) struct Passwords<'a> {
     pub key: Option<&'a str>,
 }
 
+/// Why a key store or a trust store cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoreError {
+    #[error("{path} cannot be read: {error}")]
+    Unreadable { path: String, error: io::Error },
+    #[error("{path} is not a file of at most {} MiB", FILE_BYTES_MAX >> 20)]
+    NotASmallFile { path: String },
+    #[error(
+        "{path} is in Java's format JCEKS, which Ringlog cannot read. Apache Kafka also reads the \
+         file that this line makes: keytool -importkeystore -srckeystore {path} -srcstoretype \
+         JCEKS -destkeystore {path}.p12 -deststoretype PKCS12"
+    )]
+    Jceks { path: String },
+    #[error("{path}: {why}")]
+    InFile { path: String, why: Box<StoreError> },
+    #[error("a PEM section has no END line")]
+    PemWithoutEnd,
+    #[error("a PEM section is not valid Base64")]
+    PemNotBase64,
+    #[error("the key has OpenSSL's old encryption. {CONVERT_KEY}")]
+    PemOldEncryption,
+    #[error(
+        "the key cannot be decrypted. Either ssl.key.password is wrong or missing, or the key's \
+         encryption is not supported. {CONVERT_KEY}"
+    )]
+    PemKeyPassword,
+    #[error("the key cannot be decrypted. ssl.key.password is wrong or missing")]
+    JksKeyPassword,
+    #[error("the store's password is wrong or missing")]
+    Pkcs12Password,
+    #[error("an entry cannot be decrypted. The key must have the password of the store")]
+    Pkcs12KeyPassword,
+    #[error("this PKCS12 file uses an algorithm that is not supported")]
+    Pkcs12Algorithm,
+    #[error("this is not a PEM file, a JKS file or a complete PKCS12 file")]
+    UnknownFormat,
+    #[error("this JKS file is damaged or incomplete")]
+    JksMalformed,
+    #[error("the store's password is wrong, or the file is damaged")]
+    JksPassword,
+    #[error("the store has no usable certificate")]
+    NoCertificate,
+    #[error("a certificate is malformed: {0}")]
+    MalformedCertificate(x509_cert::der::Error),
+    #[error("the store has no private key")]
+    NoKey,
+    #[error(
+        "the private key is malformed, or is not one of RSA (2048 to 8192 bits), ECDSA (P-256, \
+         P-384, P-521) and Ed25519"
+    )]
+    UnusableKey,
+    #[error("no certificate belongs to the private key")]
+    KeyWithoutCertificate,
+    #[error("give either this or {0}, not both")]
+    ConflictsWith(&'static str),
+    #[error("this needs {0}")]
+    Needs(&'static str),
+}
+
 /// Reads a regular file of a bounded size. A pipe or a device could block for ever.
-pub(super) fn read_file(path: &str) -> Result<Vec<u8>, String> {
-    let unreadable = |error| format!("{path} cannot be read: {error}");
+pub(super) fn read_file(path: &str) -> Result<Vec<u8>, StoreError> {
+    let unreadable = |error| StoreError::Unreadable { path: path.into(), error };
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
-        return Err(format!("{path} is not a file of at most {} MiB", FILE_BYTES_MAX >> 20));
+        return Err(StoreError::NotASmallFile { path: path.into() });
     }
     std::fs::read(path).map_err(unreadable)
 }
 
 impl Store {
-    pub fn of_file(path: &str, passwords: Passwords<'_>) -> Result<Store, String> {
+    pub fn of_file(path: &str, passwords: Passwords<'_>) -> Result<Store, StoreError> {
         let bytes = read_file(path)?;
         if bytes.starts_with(&JCEKS_MAGIC) {
-            return Err(format!(
-                "{path} is in Java's format JCEKS, which Ringlog cannot read. Apache Kafka also \
-                 reads the file that this line makes: keytool -importkeystore -srckeystore {path} \
-                 -srcstoretype JCEKS -destkeystore {path}.p12 -deststoretype PKCS12"
-            ));
+            return Err(StoreError::Jceks { path: path.into() });
         }
         let text = String::from_utf8_lossy(&bytes);
-        let store = match text.contains(PEM_BEGIN) {
-            _ if bytes.starts_with(&jks::MAGIC) => Store::of_jks(&bytes, passwords),
-            true => Store::of_pem(&text, passwords),
-            false => Store::of_pkcs12(&bytes, passwords.store),
+        let store = if bytes.starts_with(&jks::MAGIC) {
+            Store::of_jks(&bytes, passwords)
+        } else if text.contains(PEM_BEGIN) {
+            Store::of_pem(&text, passwords)
+        } else {
+            Store::of_pkcs12(&bytes, passwords.store)
         };
-        store.map_err(|why| format!("{path}: {why}"))
+        store.map_err(|why| StoreError::InFile { path: path.into(), why: Box::new(why) })
     }
 
     /// As in Kafka, any white space may stand for the line breaks.
-    pub fn of_pem(text: &str, passwords: Passwords<'_>) -> Result<Store, String> {
+    pub fn of_pem(text: &str, passwords: Passwords<'_>) -> Result<Store, StoreError> {
         let mut store = Store::default();
         for section in text.split(PEM_BEGIN).skip(1) {
             let parts = section.split_once(PEM_DASHES);
             let parts = parts.and_then(|(label, rest)| Some((label, rest.split_once("-----END")?)));
-            let (label, (body, _)) = parts.ok_or("a PEM section has no END line")?;
+            let (label, (body, _)) = parts.ok_or(StoreError::PemWithoutEnd)?;
             let der = || {
                 let digits: String = body.split_whitespace().collect();
-                STANDARD.decode(digits).map_err(|_| "a PEM section is not valid Base64")
+                STANDARD.decode(digits).map_err(|_| StoreError::PemNotBase64)
             };
             let key = match (label, passwords.key) {
                 ("CERTIFICATE", _) => {
@@ -85,7 +144,7 @@ impl Store {
                 }
                 (_, None) => continue,
                 _ if body.contains("ENCRYPTED") => {
-                    return Err(format!("the key has OpenSSL's old encryption. {CONVERT_KEY}"));
+                    return Err(StoreError::PemOldEncryption);
                 }
                 ("ENCRYPTED PRIVATE KEY", Some(password)) => {
                     PrivateKeyDer::Pkcs8(decrypt(&der()?, password)?.into())
@@ -101,13 +160,12 @@ impl Store {
         Ok(store)
     }
 
-    fn of_jks(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, String> {
+    fn of_jks(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, StoreError> {
         let jks::Entries { keys, trusted } = jks::read(bytes, passwords.store)?;
         let mut store = Store::default();
         if let (Some((key, _)), Some(own)) = (keys.first(), passwords.key) {
             let key = jks::decrypt(key, if own.is_empty() { passwords.store } else { own });
-            let why = "the key cannot be decrypted. ssl.key.password is wrong or missing";
-            store.keys.push(PrivateKeyDer::Pkcs8(key.ok_or(why)?.into()));
+            store.keys.push(PrivateKeyDer::Pkcs8(key.ok_or(StoreError::JksKeyPassword)?.into()));
         }
         let chains = keys.iter().flat_map(|(_, chain)| chain);
         store.certificates = chains.chain(&trusted).map(|der| der.to_vec()).collect();
@@ -117,16 +175,14 @@ impl Store {
         Ok(store)
     }
 
-    fn of_pkcs12(bytes: &[u8], password: &str) -> Result<Store, String> {
+    fn of_pkcs12(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
         let archive = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| match error {
-            Pkcs12Error::MacError(_) => "the store's password is wrong or missing",
-            Pkcs12Error::Pkcs5Error(_) | Pkcs12Error::UnpadError => {
-                "an entry cannot be decrypted. The key must have the password of the store"
-            }
+            Pkcs12Error::MacError(_) => StoreError::Pkcs12Password,
+            Pkcs12Error::Pkcs5Error(_) | Pkcs12Error::UnpadError => StoreError::Pkcs12KeyPassword,
             Pkcs12Error::UnsupportedEncryptionScheme | Pkcs12Error::UnsupportedMacAlgorithm => {
-                "this PKCS12 file uses an algorithm that is not supported"
+                StoreError::Pkcs12Algorithm
             }
-            _ => "this is not a PEM file, a JKS file or a complete PKCS12 file",
+            _ => StoreError::UnknownFormat,
         })?;
         // Java does not trust the authorities that are only part of a key's chain. A file of bare
         // certificates, as OpenSSL writes it, can only be meant as a list of trusted ones.
@@ -143,18 +199,13 @@ impl Store {
 }
 
 /// Decrypts a PKCS#8 key.
-fn decrypt(der: &[u8], password: &str) -> Result<Vec<u8>, String> {
+fn decrypt(der: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
     let current = EncryptedPrivateKeyInfoRef::try_from(der).and_then(|key| key.decrypt(password));
     let older = || {
         let archive = Pkcs12Archive::from_pkcs12(&as_pkcs12(der).ok()?, password).ok()?;
         Some(archive.keys.first()?.key.as_der().to_vec())
     };
-    current.ok().map(|key| key.as_bytes().to_vec()).or_else(older).ok_or_else(|| {
-        format!(
-            "the key cannot be decrypted. Either ssl.key.password is wrong or missing, or the \
-             key's encryption is not supported. {CONVERT_KEY}"
-        )
-    })
+    current.ok().map(|key| key.as_bytes().to_vec()).or_else(older).ok_or(StoreError::PemKeyPassword)
 }
 
 /// Wraps an encrypted key in a PKCS12 file (RFC 7292). Keys for Kafka are often encrypted with

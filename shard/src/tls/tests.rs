@@ -35,9 +35,8 @@ pub(super) fn stores(common_name: &str, hosts: &[&str]) -> [String; 2] {
     [(middle.pem() + &own_key.serialize_pem() + &own.pem()).replace('\n', " "), root.pem()]
 }
 
-fn load(settings: &[(&str, &str)]) -> Result<Material, String> {
+fn load(settings: &[(&str, &str)]) -> Result<Material, SettingError> {
     Material::load(&|name| settings.iter().rfind(|it| it.0 == name).map(|it| it.1.to_string()))
-        .map_err(String::from)
 }
 
 /// Both sides, which demand each other's certificates.
@@ -55,7 +54,8 @@ pub(super) fn sides([own, trusted]: &[String; 2], more: &[(&str, &str)]) -> (Cli
 /// Lets the client send "hello". `meddle` may change each flight, given its number. Returns what
 /// the server has read.
 fn talk(
-    (client, server): (&ClientTls, &ServerTls),
+    client: &ClientTls,
+    server: &ServerTls,
     host: &str,
     mut meddle: impl FnMut(usize, &mut Vec<u8>),
 ) -> Result<Vec<u8>, &'static str> {
@@ -79,7 +79,7 @@ fn data(name: &str) -> String {
     format!("{}/tests/data/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-fn load_pem(key: &str, certificate: &str, password: &str) -> Result<Material, String> {
+fn load_pem(key: &str, certificate: &str, password: &str) -> Result<Material, SettingError> {
     let [key, chain] = [key, certificate].map(|it| std::fs::read_to_string(data(it)).unwrap());
     let names = ["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.key.password"];
     load(&[(names[0], &key), (names[1], &chain), (names[2], password)])
@@ -98,7 +98,7 @@ fn a_subject_is_written_as_java_writes_it() {
 fn the_stores_of_openssl_and_keytool_are_read_with_their_password_only() {
     for key in ["aes.key", "3des.key"] {
         assert!(load_pem(key, "version-1.crt", "sesame").unwrap().chain[0].is_version_1);
-        let error = load_pem(key, "version-1.crt", "hunter2").map(drop).unwrap_err();
+        let error = load_pem(key, "version-1.crt", "hunter2").map(drop).unwrap_err().to_string();
         assert!(error.contains("cannot be decrypted") && !error.contains("hunter2"), "{error}");
     }
     let keys = data("openssl.p12");
@@ -113,7 +113,7 @@ fn the_stores_of_openssl_and_keytool_are_read_with_their_password_only() {
     };
     let material = with("sesame").unwrap();
     assert!(material.chain.len() == 1 && material.chain == material.trusted);
-    assert!(with("other").map(drop).unwrap_err().contains("password is wrong"));
+    assert!(with("other").map(drop).unwrap_err().to_string().contains("password is wrong"));
 }
 
 /// `java.jks` has a key with its chain, and a trusted certificate. Its passwords are not ASCII.
@@ -129,8 +129,12 @@ fn a_jks_store_is_read_with_its_two_passwords() {
     let subjects = |all: &[Certificate]| Vec::from_iter(all.iter().map(|it| it.subject.clone()));
     assert_eq!(subjects(&material.chain), ["CN=broker", "CN=authority"]);
     assert_eq!(subjects(&material.trusted), ["CN=authority", "CN=broker"]);
-    assert!(with("other", "schlüssel").map(drop).unwrap_err().contains("password is wrong"));
-    assert!(with("sésame", "").map(drop).unwrap_err().contains("ssl.key.password is wrong"));
+    assert!(
+        with("other", "schlüssel").map(drop).unwrap_err().to_string().contains("password is wrong")
+    );
+    assert!(
+        with("sésame", "").map(drop).unwrap_err().to_string().contains("ssl.key.password is wrong")
+    );
     let file = std::fs::read(&path).unwrap();
     assert!((0..file.len()).all(|end| super::jks::read(&file[..end], "").is_err()));
 }
@@ -149,7 +153,7 @@ fn a_store_that_cannot_work_is_refused_with_advice() {
         (&mismatched, "no certificate belongs to the private key"),
         (&trustless, "this needs ssl.truststore.location"),
     ] {
-        let error = load(settings).and_then(|it| Ok(ServerTls::new(&it)?)).unwrap_err();
+        let error = load(settings).and_then(|it| ServerTls::new(&it)).unwrap_err().to_string();
         assert!(error.contains(advice), "{error}");
     }
 }
@@ -168,15 +172,15 @@ fn host_names_are_checked_as_in_java_and_the_authority_always() {
     ] {
         let stores = stores(common_name, hosts);
         let (client, server) = sides(&stores, &[]);
-        assert_eq!(talk((&client, &server), host, |_, _| {}).is_ok(), is_accepted, "{host}");
+        assert_eq!(talk(&client, &server, host, |_, _| {}).is_ok(), is_accepted, "{host}");
         assert_eq!(
-            talk((&sides(&stores, &UNCHECKED).0, &server), host, |_, _| {}).unwrap(),
+            talk(&sides(&stores, &UNCHECKED).0, &server, host, |_, _| {}).unwrap(),
             b"hello"
         );
     }
     let (client, _) = sides(&stores("a", &[]), &UNCHECKED);
     let (_, server) = sides(&stores("a", &[]), &[]);
-    assert!(talk((&client, &server), "a", |_, _| {}).unwrap_err().contains("not signed by"));
+    assert!(talk(&client, &server, "a", |_, _| {}).unwrap_err().contains("not signed by"));
 }
 
 #[test]
@@ -189,9 +193,9 @@ fn versions_and_suites_that_are_not_listed_are_refused() {
         ("ssl.cipher.suites", suites, "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"),
     ] {
         let (client, server) = sides(&stores, &[(name, one)]);
-        assert_eq!(talk((&client, &server), "a", |_, _| {}).unwrap(), b"hello");
+        assert_eq!(talk(&client, &server, "a", |_, _| {}).unwrap(), b"hello");
         let (client, _) = sides(&stores, &[(name, other)]);
-        assert!(talk((&client, &server), "a", |_, _| {}).unwrap_err().contains("in common"));
+        assert!(talk(&client, &server, "a", |_, _| {}).unwrap_err().contains("in common"));
     }
 }
 
@@ -240,7 +244,7 @@ fn damaged_handshakes_and_certificates_cause_no_panic_and_deliver_no_other_bytes
     let mut refused = 0;
     for round in 0..rounds {
         let (client, server) = &both[round % 2];
-        let read = talk((client, server), "a", |number, flight| {
+        let read = talk(client, server, "a", |number, flight| {
             if number == round / 2 % 4 {
                 damage(flight, &mut state);
             }

@@ -20,6 +20,7 @@ use rustls::{
 };
 
 use super::certificate::Certificate;
+use super::stores::StoreError;
 
 /// The contents of a trust store.
 #[derive(Debug)]
@@ -30,13 +31,13 @@ pub(super) struct Trust {
 
 impl Trust {
     /// Sorts the certificates of a store. The error says that none of them is usable.
-    pub(super) fn new(certificates: &[Certificate]) -> Result<Trust, String> {
+    pub(super) fn new(certificates: &[Certificate]) -> Result<Trust, StoreError> {
         let (signers, pinned): (Vec<_>, Vec<_>) =
             certificates.iter().cloned().partition(|it| it.is_authority);
         let mut authorities = RootCertStore::empty();
         authorities.add_parsable_certificates(signers.into_iter().map(|it| it.der.into()));
         if authorities.is_empty() && pinned.is_empty() {
-            return Err("the store has no usable certificate".into());
+            return Err(StoreError::NoCertificate);
         }
         Ok(Trust { authorities: Arc::new(authorities), pinned })
     }

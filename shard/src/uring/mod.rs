@@ -27,7 +27,7 @@ use crate::fs::File;
 pub use receive::{Lent, Received};
 pub use registered::Registered;
 pub use send::{OutPiece, Released, SendBatch};
-pub use setup::{RingConfig, try_out, unsupported};
+pub use setup::{BufferConfig, RingConfig, try_out, unsupported};
 pub use sys::{EventFd, disconnect, forbid, run_in_background, write_back};
 pub(crate) use sys::{signal, unacknowledged_bytes, with_descriptor};
 
@@ -310,7 +310,7 @@ impl Ring {
     /// Reads `bytes` into the start of a buffer; fewer come only at the end of the file.
     pub fn read(&mut self, file: File, at: u64, buf: ReadBuf, bytes: usize, token: u64) {
         assert!(bytes <= buf.capacity(), "a read fits its buffer");
-        self.start_read(Op::Read { token, file, at, buf, wanted: bytes, filled: 0 });
+        self.start_read(token, file, at, buf, bytes, 0);
     }
 
     /// Flushes the data of a file.
@@ -446,14 +446,19 @@ impl Ring {
         self.start(entry, Op::Write { token, file, at, range, written, _vectors: vectors });
     }
 
-    fn start_read(&mut self, mut op: Op) {
-        let Op::Read { ref file, at, ref mut buf, wanted, filled, .. } = op else {
-            unreachable!("a read")
-        };
+    fn start_read(
+        &mut self,
+        token: u64,
+        file: File,
+        at: u64,
+        mut buf: ReadBuf,
+        wanted: usize,
+        filled: usize,
+    ) {
         let to = buf.address_at(filled);
         let len = (wanted - filled) as u32;
         let entry = self.registered.read(file.as_raw_fd(), to, len, at + filled as u64);
-        self.start(entry, op);
+        self.start(entry, Op::Read { token, file, at, buf, wanted, filled });
     }
 
     fn buffer(&mut self, id: u16, bytes: usize) -> Option<Received> {
@@ -574,7 +579,7 @@ impl Ring {
                 // A short read that ends inside a block has reached the end of the file.
                 let goes_on = bytes > 0 && filled < wanted && filled.is_multiple_of(BLOCK_BYTES);
                 if goes_on {
-                    self.start_read(Op::Read { token, file, at, buf, wanted, filled });
+                    self.start_read(token, file, at, buf, wanted, filled);
                     return None;
                 }
                 // SAFETY: the kernel has filled that many bytes, in one or more reads that are

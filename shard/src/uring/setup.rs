@@ -16,10 +16,19 @@ const COMPLETIONS_PER_ENTRY: u32 = 8;
 pub struct RingConfig {
     /// Submission-queue entries, a power of two.
     pub entries: u32,
-    /// Receive buffers for busy connections, and the bytes of each.
-    pub large: (u16, usize),
-    /// Receive buffers for connections that send little, and the bytes of each.
-    pub small: (u16, usize),
+    /// Receive buffers for busy connections.
+    pub large: BufferConfig,
+    /// Receive buffers for connections that send little.
+    pub small: BufferConfig,
+}
+
+/// The size of one group of receive buffers.
+#[derive(Clone, Copy, Debug)]
+pub struct BufferConfig {
+    /// The number of buffers, a power of two.
+    pub count: u16,
+    /// The bytes of each buffer.
+    pub bytes: usize,
 }
 
 /// Builds the kind of ring that shards use. It has a single issuer, and the kernel defers
@@ -38,7 +47,8 @@ fn build(entries: u32) -> io::Result<IoUring> {
 
 /// Whether a ring as shards use it can be made and entered.
 pub fn try_out() -> io::Result<()> {
-    let config = RingConfig { entries: 8, large: (1, 4096), small: (1, 4096) };
+    let buffers = BufferConfig { count: 1, bytes: 4096 };
+    let config = RingConfig { entries: 8, large: buffers, small: buffers };
     Ring::new(config)?.submit(Wait::No)
 }
 
@@ -66,8 +76,8 @@ impl Ring {
         let small = config.small;
         let large = config.large;
         let groups = [
-            BufferGroup::new(&io, Group::Small, 0, small.0, small.1)?,
-            BufferGroup::new(&io, Group::Large, small.0, large.0, large.1)?,
+            BufferGroup::new(&io, Group::Small, 0, small.count, small.bytes)?,
+            BufferGroup::new(&io, Group::Large, small.count, large.count, large.bytes)?,
         ];
         Ok(Ring {
             io,

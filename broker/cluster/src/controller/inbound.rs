@@ -202,7 +202,7 @@ impl Inbound {
         match tls.principal(subject) {
             Ok(Some(principal)) => connection.principal = Rc::new(principal),
             Ok(None) => {}
-            Err(why) => self.refuse(core, conn, &why),
+            Err(why) => self.refuse(core, conn, &why.to_string()),
         }
     }
 

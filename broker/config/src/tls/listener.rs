@@ -14,6 +14,7 @@ use ringlog_shard::{ConnId, Core};
 use ringlog_wire::security::SecurityProtocol;
 
 use super::mapping::Rules;
+use crate::error::{InvalidValue, invalid};
 
 pub(super) const CLIENT_AUTH: &str = "ssl.client.auth";
 pub(super) const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
@@ -84,6 +85,11 @@ pub struct ListenerTls {
     state: Mutex<State>,
 }
 
+/// The subject of a peer's certificate gives no principal, so the peer is refused.
+#[derive(Debug, thiserror::Error)]
+#[error("no rule of {MAPPING_RULES} matches the subject {0:?}")]
+pub struct UnmappedSubject(String);
+
 /// Stores that have been read, and are not in use yet.
 struct Loaded {
     material: Material,
@@ -104,7 +110,7 @@ impl ListenerTls {
     pub(super) fn load(settings: Settings, used: Use) -> Result<ListenerTls, SettingError> {
         let dynamic = Arc::<Values>::default();
         let rules = Rules::parse(&settings.get(&dynamic, MAPPING_RULES).unwrap_or_default())
-            .map_err(|why| SettingError { setting: MAPPING_RULES, why })?;
+            .map_err(|why| SettingError { setting: MAPPING_RULES, why: why.to_string() })?;
         let fingerprint = Material::fingerprint(&|name| settings.get(&dynamic, name));
         let Loaded { material, server, client } = Loaded::new(&settings, &dynamic, used)?;
         let state = State { material: Arc::new(material), refusal: None, fingerprint, dynamic };
@@ -122,11 +128,11 @@ impl ListenerTls {
     ///
     /// # Errors
     /// No mapping rule matches the subject, so the connection must be closed.
-    pub fn principal(&self, subject: Option<&str>) -> Result<Option<Principal>, String> {
+    pub fn principal(&self, subject: Option<&str>) -> Result<Option<Principal>, UnmappedSubject> {
         let Some(subject) = subject.filter(|_| !self.settings.has_sasl) else { return Ok(None) };
         match self.rules.apply(subject) {
             Some(name) => Ok(Some(Principal::user(name))),
-            None => Err(format!("no rule of {MAPPING_RULES} matches the subject {subject:?}")),
+            None => Err(UnmappedSubject(subject.into())),
         }
     }
 
@@ -146,9 +152,9 @@ impl ListenerTls {
         self.lock().dynamic = dynamic.cloned().unwrap_or_default();
     }
 
-    pub(super) fn validate(&self, dynamic: &Values) -> Result<(), String> {
+    pub(super) fn validate(&self, dynamic: &Values) -> Result<(), InvalidValue> {
         self.load_successor(dynamic).map(drop).map_err(|why| {
-            format!("The listener {} cannot use these TLS settings: {why}.", self.name)
+            invalid!("The listener {} cannot use these TLS settings: {why}.", self.name)
         })
     }
 
@@ -168,11 +174,13 @@ impl ListenerTls {
                 let serial = material.chain.first().map(|own| &own.serial);
                 tracing::info!(listener, serial, "new connections use the new TLS stores");
             }
-            Err(why) => tracing::error!(listener, why, "the new TLS stores are refused"),
+            Err(why) => {
+                tracing::error!(listener, why = why.to_string(), "the new TLS stores are refused")
+            }
         }
         let mut state = self.lock();
         state.fingerprint = fingerprint;
-        state.refusal = loaded.as_ref().err().cloned();
+        state.refusal = loaded.as_ref().err().map(ToString::to_string);
         if let Ok(Loaded { material, server, client }) = loaded {
             for (old, new) in self.server.iter().zip(&server) {
                 old.replace(new);
@@ -185,42 +193,44 @@ impl ListenerTls {
     }
 
     /// Reads stores, and checks that they can follow the present ones.
-    fn load_successor(&self, dynamic: &Values) -> Result<Loaded, String> {
+    fn load_successor(&self, dynamic: &Values) -> Result<Loaded, InvalidValue> {
         let used = Use { accepts: self.server.is_some(), connects: self.client.is_some() };
-        let loaded = Loaded::new(&self.settings, dynamic, used)?;
+        let loaded = Loaded::new(&self.settings, dynamic, used).map_err(InvalidValue::new)?;
         let old = self.state().material;
         let new = &loaded.material;
         match (old.chain.first(), new.chain.first()) {
-            (Some(_), None) => return Err("the key store cannot be removed".into()),
+            (Some(_), None) => return Err(invalid!("the key store cannot be removed")),
             (Some(old), Some(new)) if old != new => self.check_successor(old, new)?,
             _ => {}
         }
         if !old.trusted.is_empty() && new.trusted.is_empty() {
-            return Err("the trust store cannot be removed".into());
+            return Err(invalid!("the trust store cannot be removed"));
         }
         if used.connects && old.trusts_itself() && !new.trusts_itself() {
-            return Err("the trust store does not accept the key store's certificate, so the \
-                        nodes would refuse each other. Add a new authority to the trust stores of \
-                        all nodes before you use it"
-                .into());
+            return Err(invalid!(
+                "the trust store does not accept the key store's certificate, so the nodes would \
+                 refuse each other. Add a new authority to the trust stores of all nodes before \
+                 you use it"
+            ));
         }
         Ok(loaded)
     }
 
     /// As in Kafka, a new certificate must keep the principal and the host names of the old one.
-    fn check_successor(&self, old: &Certificate, new: &Certificate) -> Result<(), String> {
+    fn check_successor(&self, old: &Certificate, new: &Certificate) -> Result<(), InvalidValue> {
         if new.has_expired() {
-            return Err("the new certificate has expired".into());
+            return Err(invalid!("the new certificate has expired"));
         }
         if new.subject != old.subject && !self.settings.allows(NEW_SUBJECT) {
-            return Err(format!(
+            return Err(invalid!(
                 "the subject would change from {:?} to {:?}. That needs a restart, or \
                  {NEW_SUBJECT}=true",
-                old.subject, new.subject
+                old.subject,
+                new.subject
             ));
         }
         match old.hosts.iter().find(|host| !new.hosts.contains(host)) {
-            Some(host) if !self.settings.allows(NEW_HOSTS) => Err(format!(
+            Some(host) if !self.settings.allows(NEW_HOSTS) => Err(invalid!(
                 "the new certificate lacks the name {host:?}. That needs a restart, or \
                  {NEW_HOSTS}=true"
             )),

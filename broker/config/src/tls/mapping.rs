@@ -2,6 +2,8 @@
 
 use regex::{Captures, Regex};
 
+use crate::error::{InvalidValue, invalid};
+
 /// A list of rules. The first that matches a subject decides.
 pub(super) struct Rules(Vec<Rule>);
 
@@ -14,7 +16,7 @@ enum Rule {
 
 impl Rules {
     /// An empty text stands for `DEFAULT`.
-    pub fn parse(text: &str) -> Result<Rules, String> {
+    pub fn parse(text: &str) -> Result<Rules, InvalidValue> {
         let mut rules = Vec::new();
         let mut rest = if text.is_empty() { "DEFAULT" } else { text };
         loop {
@@ -42,8 +44,9 @@ impl Rules {
 
 impl Rule {
     /// Reads the first rule of `text`, and returns it with what follows it.
-    fn parse(text: &str) -> Result<(Rule, &str), String> {
-        let malformed = || format!("expected DEFAULT or RULE:pattern/replacement/, found {text:?}");
+    fn parse(text: &str) -> Result<(Rule, &str), InvalidValue> {
+        let malformed =
+            || invalid!("expected DEFAULT or RULE:pattern/replacement/, found {text:?}");
         let Some(rest) = text.strip_prefix("RULE:") else {
             let (word, rest) = text.split_once(',').unwrap_or((text, ""));
             return (word.trim() == "DEFAULT")
@@ -63,7 +66,7 @@ impl Rule {
             Regex::new(source).map_err(|error| {
                 let why = error.to_string();
                 let why = why.lines().last().unwrap_or_default();
-                format!("the pattern {pattern:?} is not supported ({why})")
+                invalid!("the pattern {pattern:?} is not supported ({why})")
             })
         };
         let whole = compile(&format!("^(?:{pattern})$"))?;

@@ -13,10 +13,11 @@ use ringlog_metadata::Image;
 use ringlog_shard::tls::{self, ClientTls, SettingError};
 use ringlog_wire::security::SecurityProtocol;
 
-pub use self::listener::{ListenerTls, State};
+pub use self::listener::{ListenerTls, State, UnmappedSubject};
 use self::listener::{Settings, Use};
 use self::mapping::Rules;
 use crate::cluster::{ClusterConfig, ControllerConfig};
+use crate::error::{InvalidValue, invalid};
 use crate::http::HTTPS_LISTENER;
 use crate::listeners::Listener;
 use crate::origin::{Report, Setting, WrittenFor};
@@ -53,7 +54,7 @@ impl Tls {
     ///
     /// # Errors
     /// A message for the user.
-    pub fn validate(&self, dynamic: &BTreeMap<String, String>) -> Result<(), String> {
+    pub fn validate(&self, dynamic: &BTreeMap<String, String>) -> Result<(), InvalidValue> {
         self.0.iter().try_for_each(|listener| listener.validate(dynamic))
     }
 
@@ -61,7 +62,7 @@ impl Tls {
     ///
     /// # Errors
     /// A message for the user.
-    pub fn check_listener_of(&self, setting: &str) -> Result<(), String> {
+    pub fn check_listener_of(&self, setting: &str) -> Result<(), InvalidValue> {
         let Some(rest) = setting.strip_prefix("listener.name.") else { return Ok(()) };
         let names: Vec<_> = self.0.iter().map(|listener| listener.name.to_lowercase()).collect();
         let is_named =
@@ -69,7 +70,7 @@ impl Tls {
         if !is_of_tls(setting) || names.iter().any(is_named) {
             return Ok(());
         }
-        Err(format!("{setting} names no listener with TLS. This node has: {}.", names.join(", ")))
+        Err(invalid!("{setting} names no listener with TLS. This node has: {}.", names.join(", ")))
     }
 
     fn client(&self, name: &str) -> Option<ClientTls> {
@@ -159,19 +160,23 @@ fn tls_part(name: &str) -> Option<&'static str> {
 
 /// Says why the node cannot start with a setting. Kafka ignores a misspelled name, but a misspelled
 /// `ssl.client.auth` would leave a port open.
-fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
+fn check(sources: &Sources, setting: &Setting) -> Result<(), InvalidValue> {
     let name = setting.name.as_str();
     let value = setting.given.value.as_str();
     if name == "security.providers" {
-        return value.is_empty().then_some(()).ok_or("Ringlog cannot run Java's providers".into());
+        return value
+            .is_empty()
+            .then_some(())
+            .ok_or_else(|| invalid!("Ringlog cannot run Java's providers"));
     }
-    let known = tls_part(name).ok_or("Kafka 4.4 has no TLS setting of this name")?;
+    let known =
+        tls_part(name).ok_or_else(|| invalid!("Kafka 4.4 has no TLS setting of this name"))?;
     let prefix = &name[..name.len() - known.len()];
     let mut names = listeners::all_names(sources);
     names.extend(http::has_tls(sources).then(|| HTTPS_LISTENER.to_string()));
     let is_prefix = |name: &String| prefix == format!("listener.name.{}.", name.to_lowercase());
     if !prefix.is_empty() && !names.iter().any(is_prefix) {
-        return Err(format!(
+        return Err(invalid!(
             "expected listener.name.NAME.{known}, where NAME is one of these in lower case: {}",
             names.join(", ")
         ));
@@ -184,17 +189,17 @@ fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
     };
     match known {
         listener::CLIENT_AUTH if names.iter().any(lacks_tls) && !is_one_of(&["", "none"]) => {
-            Err("this listener has no TLS, so its clients cannot show certificates".into())
+            Err(invalid!("this listener has no TLS, so its clients cannot show certificates"))
         }
-        PRINCIPAL_BUILDER if !is_one_of(&["", DEFAULT_BUILDER]) => Err(format!(
+        PRINCIPAL_BUILDER if !is_one_of(&["", DEFAULT_BUILDER]) => Err(invalid!(
             "Ringlog cannot run Java classes, and supports only {DEFAULT_BUILDER}. See whether \
              ssl.principal.mapping.rules can give the same names"
         )),
         listener::NEW_SUBJECT | listener::NEW_HOSTS if !is_one_of(&["true", "false"]) => {
-            Err(format!("expected true or false, found {value:?}"))
+            Err(invalid!("expected true or false, found {value:?}"))
         }
         listener::MAPPING_RULES => Rules::parse(value).map(drop),
-        _ => tls::check_setting(known, value),
+        _ => tls::check_setting(known, value).map_err(InvalidValue::new),
     }
 }
 

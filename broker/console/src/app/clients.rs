@@ -81,7 +81,8 @@ impl Clients {
 
     fn connect(&self, user: &Arc<User>) -> Result<Client, Error> {
         let tls = self.tls.as_ref().map(|it| ClientTls::without_certificate(&it.state().material));
-        let tls = tls.transpose().map_err(|why| Error::new(ErrorKind::CannotConnect, why))?;
+        let tls =
+            tls.transpose().map_err(|error| Error::new(ErrorKind::CannotConnect, error.why))?;
         let bootstrap = self.bootstrap.clone().with_tls(tls);
         let admin = Admin::connect(&bootstrap.with_credentials(user.credentials.clone()));
         let admin = admin.map_err(|error| match error.kind {

@@ -56,7 +56,7 @@ impl Leaders {
         let endpoint = serving.endpoint(&self.listener)?;
         let address = Address { host: endpoint.host.clone(), port: endpoint.port };
         let answer = self.call(broker, &address, &request(image, partitions));
-        let response = answer.map_err(|why| self.warn(broker, &why)).ok()?;
+        let response = answer.map_err(|error| self.warn(broker, &error.message)).ok()?;
         let mut ends = Vec::with_capacity(partitions.len());
         for topic in response.topics {
             let Some(id) = image.topic_named(&topic.name).map(|it| it.id) else { continue };
@@ -80,7 +80,7 @@ impl Leaders {
         broker: i32,
         address: &Address,
         request: &ListOffsetsRequest,
-    ) -> Result<ListOffsetsResponse, String> {
+    ) -> ringlog_client::Result<ListOffsetsResponse> {
         // A broker closes a connection that is idle or whose session has ended, so a failure of
         // the kept connection means nothing.
         let call = |client: &mut Client| client.call(&list_offsets::API, request);

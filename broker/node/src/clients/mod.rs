@@ -125,7 +125,7 @@ impl Clients {
         match tls.expect("its listener has TLS").principal(subject) {
             Ok(Some(principal)) => session.principal = Rc::new(principal),
             Ok(None) => {}
-            Err(why) => self.refuse(cx, conn, &why),
+            Err(why) => self.refuse(cx, conn, &why.to_string()),
         }
     }
 

@@ -5,6 +5,7 @@
 
 use ringlog_coordinators::Ticket;
 use ringlog_partition::slab::LogKey;
+use ringlog_shard::panics::Panic;
 use ringlog_wire::error::ErrorCode;
 
 use super::Coordinators;
@@ -16,9 +17,10 @@ use crate::context::Context;
 const AFTER_REQUEST_MS: i64 = 1000;
 
 /// Logs and counts a panic in the coordinator of a log.
-pub(super) fn report(cx: &mut Context<'_>, slot: LogKey, why: &str) {
+pub(super) fn report(cx: &mut Context<'_>, slot: LogKey, panic: &Panic) {
     cx.counters.internal_errors.add(cx.core.steady_ms());
     let dir = cx.logs.get(slot).map(|it| it.partition.log.dir().display().to_string());
+    let why = &panic.message;
     tracing::error!(partition = dir, why, "internal error in a coordinator. Please report this");
 }
 
@@ -30,9 +32,9 @@ impl Coordinators {
         cx: &mut Context<'_>,
         slot: LogKey,
         cause: Option<Ticket>,
-        why: &str,
+        panic: &Panic,
     ) {
-        report(cx, slot, why);
+        report(cx, slot, panic);
         if let Some(ticket) = cause {
             self.answer_caller(cx, ticket, Err(ErrorCode::UnknownServerError));
         }

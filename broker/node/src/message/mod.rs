@@ -17,6 +17,7 @@ use ringlog_api::fetch::{Fetched, PartitionFetch, Requester};
 use ringlog_api::outcome::Wrapped;
 use ringlog_api::partitions::{Answer, OffsetFound, OffsetLookup, PartitionRequest};
 use ringlog_cluster::membership::handle::Notice;
+use ringlog_config::InvalidValue;
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_coordinators::txn;
 use ringlog_dirs::scheduler::Ticket;
@@ -332,7 +333,7 @@ pub enum Completion {
     /// A background job that has moved about `bytes`.
     Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
     /// The check of the request under this key has ended, and it may be forwarded if that passed.
-    Checked(ForwardKey, Wrapped, Result<(), String>),
+    Checked(ForwardKey, Wrapped, Result<(), InvalidValue>),
     /// A produced batch has been checked.
     BatchChecked(CheckedBatch),
     /// The batch of dead letters for a share partition, with the offsets of their records.

@@ -456,7 +456,8 @@ impl Parts {
                 cx.shared.cluster.post(MembershipMessage::Forward(Forward { shard, key, wrapped }));
             }
             Completion::Checked(key, wrapped, Err(why)) => {
-                self.forwarding_ended(cx, key, &wrapped.envelope, Err(Failure::Invalid(why)));
+                let failure = Failure::Invalid(why.to_string());
+                self.forwarding_ended(cx, key, &wrapped.envelope, Err(failure));
             }
             Completion::HeapTrimmed => {}
             Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),

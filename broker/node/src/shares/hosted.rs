@@ -17,7 +17,7 @@ use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_partition::slab::{LogKey, SharePartitionKey, ShareRequestKey};
 use ringlog_partition::topics::Place;
 use ringlog_shard::buf::Slice;
-use ringlog_shard::panics::contain;
+use ringlog_shard::panics::{Panic, contain};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{Outline, end_offset, outlines};
 
@@ -200,11 +200,12 @@ impl Hosted {
     }
 
     /// Discards the state machine, and fails the requests that wait for it.
-    fn panicked(&mut self, cx: &mut Context<'_>, why: &str) {
+    fn panicked(&mut self, cx: &mut Context<'_>, panic: &Panic) {
         let now_ms = cx.core.steady_ms();
         cx.counters.internal_errors.add(now_ms);
         let topic = cx.world.topics.with_id(self.name.topic).map_or("", |it| &it.name.name);
         let group: String = self.name.group.chars().take(200).collect();
+        let why = &panic.message;
         let line = "internal error in a share partition. Please report this";
         tracing::error!(group, topic, partition = self.name.partition, why, "{line}");
         self.stage = Stage::Broken { until_ms: now_ms + BROKEN_MS };

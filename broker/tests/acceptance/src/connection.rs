@@ -301,7 +301,7 @@ impl Connection {
 
     /// The group's committed offset, or -1.
     pub fn committed(&mut self, group: &str, topic: &str) -> Result<i64, Failure> {
-        let request = requests::offset_fetch(group, Some((topic, 0)));
+        let request = requests::offset_fetch_of(group, topic, 0);
         let response: offset_fetch::OffsetFetchResponse =
             self.client.call(&OFFSET_FETCH, &request)?;
         check(response.error_code, || format!("fetch the offsets of {group}"))?;

@@ -272,8 +272,9 @@ impl Broker {
     }
 
     /// Simulates the return from the process's `main`.
-    fn exit(&self, result: Result<(), String>) {
-        if let Err(why) = result {
+    fn exit(&self, result: anyhow::Result<()>) {
+        if let Err(error) = result {
+            let why = format!("{error:#}");
             tracing::info!(broker = self.id, why, "the broker exits with an error");
             let is_refused = self.lacks_disk.get() && why.contains("is absent and may have newer");
             assert!(self.may_fail() || is_refused, "liveness: broker {} fails: {why}", self.id);

@@ -66,7 +66,7 @@ async fn commit(story: &Story, group: &str, committed_offset: i64) -> ErrorCode 
 
 async fn fetch_offset(story: &Story, broker: i32, group: &str) -> Result<i64, ErrorCode> {
     use offset_fetch::*;
-    let request = requests::offset_fetch(group, None);
+    let request = requests::offset_fetch(group);
     let response: OffsetFetchResponse = ask(story, (broker, 1), &API, request).await;
     match error_of(&response) {
         ErrorCode::None => Ok(response.groups[0].topics[0].partitions[0].committed_offset),

@@ -123,7 +123,7 @@ impl Producer {
     async fn assert_committed(&self, numbers: &[&str]) {
         let request = FetchRequest { isolation_level: 1, ..fetch_request(&["orders"], 0) };
         assert_eq!(self.story.consume_with(request).await, numbers);
-        let mut request = requests::offset_fetch(ID, None);
+        let mut request = requests::offset_fetch(ID);
         request.require_stable = true;
         let found: offset_fetch::OffsetFetchResponse =
             self.insist(&offset_fetch::API, 9, request).await;

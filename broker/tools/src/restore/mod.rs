@@ -15,6 +15,7 @@ mod survey;
 
 use std::fmt::Display;
 
+use anyhow::{Context, anyhow, bail};
 use ringlog_bucket::Store;
 use ringlog_config::Config;
 use ringlog_config::cluster::ControllerConfig;
@@ -48,8 +49,8 @@ pub fn run(
     wall_ms: i64,
     mut random_uuid: fn() -> Uuid,
     carry_out: CarryOut,
-) -> Result<String, String> {
-    let store = config.tier.store.as_deref().ok_or("give the bucket with --remote-storage")?;
+) -> anyhow::Result<String> {
+    let store = config.tier.store.as_deref().context("give the bucket with --remote-storage")?;
     let controller = check_role(config)?;
     let data = DataDir::create(&config.data_dir).map_err(in_dir(config))?;
     let was_interrupted = check_directory(&data).map_err(in_dir(config))?;
@@ -58,7 +59,10 @@ pub fn run(
     let address = controller.advertised.host_port();
     let new = NewCluster {
         cluster_id: config.cluster_id.clone().unwrap_or(cluster_id),
-        generation: owner.generation.checked_add(1).ok_or("the bucket's generation is too high")?,
+        generation: owner
+            .generation
+            .checked_add(1)
+            .context("the bucket's generation is too high")?,
         founder: bootstrap::voter(config.node_id, directory, &controller.listener, address),
         brokers: choose_brokers(config, controller, brokers)?,
     };
@@ -70,7 +74,7 @@ pub fn run(
     {
         let why = "is the old cluster's id, and a restored cluster needs a new one. Give all nodes \
                    another id, or none";
-        return Err(format!("--cluster-id {} {why}. Nothing was changed", new.cluster_id));
+        bail!("--cluster-id {} {why}. Nothing was changed", new.cluster_id);
     }
     if !is_confirmed {
         return Ok(format!(
@@ -84,9 +88,9 @@ pub fn run(
         tracing::warn!("this restore loses data. {loss}");
     }
     let lock = data.lock(datadir::LOCK).map_err(in_dir(config))?;
-    let _lock = lock.ok_or("a node or another restore has it locked").map_err(in_dir(config))?;
+    let _lock = lock.context("a node or another restore has it locked").map_err(in_dir(config))?;
     check_directory(&data).and_then(|_| begin(&data, carry_out)).map_err(in_dir(config))?;
-    let again = |why: String| format!("{why}. The restore is not complete: run it again");
+    let again = |why: anyhow::Error| anyhow!("{why:#}. The restore is not complete: run it again");
     take_over(store, &new, version).map_err(again)?;
     let found = survey(Mode::Fence).map_err(again)?;
     run_steps(&data, carry_out, &final_steps(&found, &new, wall_ms))
@@ -104,28 +108,29 @@ pub fn run(
 }
 
 /// Attributes an error to the data directory.
-fn in_dir<E: Display>(config: &Config) -> impl Fn(E) -> String {
-    |error| format!("--data-dir {}: {error}", config.data_dir.display())
+fn in_dir<E: Display>(config: &Config) -> impl Fn(E) -> anyhow::Error {
+    |error| anyhow!("--data-dir {}: {error:#}", config.data_dir.display())
 }
 
 /// Only one node of a cluster may restore it. Otherwise each node would fence the one before.
-fn check_role(config: &Config) -> Result<&ControllerConfig, String> {
+fn check_role(config: &Config) -> anyhow::Result<&ControllerConfig> {
     let controller = config.controller.as_ref().filter(|_| config.is_broker);
-    let controller = controller.ok_or(
+    let controller = controller.context(
         "restore needs a node that is both a controller and a broker. Give the options with which \
          that node is started, such as --voters",
     )?;
     let others = || controller.voters.keys().filter(|id| **id != config.node_id);
     if let Some(lowest) = others().find(|id| **id < config.node_id) {
-        return Err(format!(
+        bail!(
             "run restore only on node {lowest}, the voter with the lowest id. This node joins it \
              with an empty data directory"
-        ));
+        );
     }
     if others().next().is_some() && !controller.joins_voters {
-        return Err("the other voters would never join the restored node. Give all of them and \
-                    this node controller.quorum.auto.join.enable=true"
-            .into());
+        bail!(
+            "the other voters would never join the restored node. Give all of them and this node \
+             controller.quorum.auto.join.enable=true"
+        );
     }
     Ok(controller)
 }
@@ -134,7 +139,7 @@ fn choose_brokers(
     config: &Config,
     controller: &ControllerConfig,
     given: &[i32],
-) -> Result<Vec<i32>, String> {
+) -> anyhow::Result<Vec<i32>> {
     let mut brokers = match given {
         [] => controller.voters.keys().copied().chain([config.node_id]).collect(),
         _ => given.to_vec(),
@@ -142,43 +147,44 @@ fn choose_brokers(
     brokers.sort_unstable();
     brokers.dedup();
     if !brokers.contains(&config.node_id) {
-        Err(format!("--brokers must include this node, {}", config.node_id))
+        Err(anyhow!("--brokers must include this node, {}", config.node_id))
     } else if brokers.len() > 1 && config.is_single_node() {
-        Err("--brokers names other nodes, which cannot reach a single node. Give --voters".into())
+        Err(anyhow!("--brokers names other nodes, which cannot reach a single node. Give --voters"))
     } else {
         Ok(brokers)
     }
 }
 
-fn list(data: &DataDir) -> Result<Vec<Entry>, String> {
-    let entries = data.list("").map_err(|error| error.to_string())?;
+fn list(data: &DataDir) -> anyhow::Result<Vec<Entry>> {
+    let entries = data.list("")?;
     Ok(entries.into_iter().map(|it| Entry { name: it.name, is_dir: it.is_dir }).collect())
 }
 
 /// Refuses a directory that has data. Returns whether an interrupted restore has used it.
-fn check_directory(data: &DataDir) -> Result<bool, String> {
+fn check_directory(data: &DataDir) -> anyhow::Result<bool> {
     let entries = list(data)?;
     let ours = entries.iter().find(|it| it.name == datadir::RINGLOG_PROPERTIES);
-    let ours = ours.map(|it| data.read_file(&it.name)).transpose().map_err(|it| it.to_string())?;
+    let ours = ours.map(|it| data.read_file(&it.name)).transpose()?;
     match datadir::classify(&entries, ours.as_deref(), User::Controller) {
         Ok(Kind::Blank) => Ok(false),
         Err(DataDirError::Restoring) => Ok(true),
-        Ok(Kind::Ours) | Err(_) => Err("it is not empty. If a restore has filled it, start the \
-            node. Otherwise move it aside, or choose another one. Nothing was changed"
-            .into()),
+        Ok(Kind::Ours) | Err(_) => Err(anyhow!(
+            "it is not empty. If a restore has filled it, start the node. Otherwise move it \
+             aside, or choose another one. Nothing was changed"
+        )),
     }
 }
 
-fn run_steps(data: &DataDir, carry_out: CarryOut, steps: &[Step]) -> Result<(), String> {
-    let run = |step| carry_out(data, step).map_err(|error| format!("{}: {error}", step.path()));
+fn run_steps(data: &DataDir, carry_out: CarryOut, steps: &[Step]) -> anyhow::Result<()> {
+    let run = |step| carry_out(data, step).with_context(|| step.path().to_string());
     steps.iter().try_for_each(run)
 }
 
 /// Marks the directory, and removes what an earlier attempt has written.
-fn begin(data: &DataDir, carry_out: CarryOut) -> Result<(), String> {
+fn begin(data: &DataDir, carry_out: CarryOut) -> anyhow::Result<()> {
     run_steps(data, carry_out, &[datadir::restoring_step()])?;
     for Entry { name, .. } in list(data)?.into_iter().filter(datadir::is_left_by_restore) {
-        data.remove_dir_all(&name).map_err(|error| format!("{name}: {error}"))?;
+        data.remove_dir_all(&name).with_context(|| name.clone())?;
     }
     Ok(())
 }
@@ -194,15 +200,18 @@ fn final_steps(found: &Found, new: &NewCluster, wall_ms: i64) -> Vec<Step> {
     datadir::restore_steps(wall_ms, &new.founder, &found.seed, segments.collect())
 }
 
-fn read_owner(store: &dyn Store) -> Result<(Owner, Version), String> {
-    let (bytes, version) = survey::get(store, OWNER_KEY)?.ok_or(format!(
-        "the bucket has no object `{OWNER_KEY}`, so no cluster has used it. Check --remote-storage"
-    ))?;
-    Ok((manifest::decode(&bytes).ok_or_else(|| survey::unreadable(OWNER_KEY))?, version))
+fn read_owner(store: &dyn Store) -> anyhow::Result<(Owner, Version)> {
+    let (bytes, version) = survey::get(store, OWNER_KEY)?.with_context(|| {
+        format!(
+            "the bucket has no object `{OWNER_KEY}`, so no cluster has used it. Check \
+             --remote-storage"
+        )
+    })?;
+    Ok((manifest::decode(&bytes).with_context(|| survey::unreadable(OWNER_KEY))?, version))
 }
 
 /// Makes the new cluster the owner of the bucket, in place of the owner with this `version`.
-fn take_over(store: &dyn Store, new: &NewCluster, version: Version) -> Result<(), String> {
+fn take_over(store: &dyn Store, new: &NewCluster, version: Version) -> anyhow::Result<()> {
     let owner = Owner { cluster_id: new.cluster_id.clone(), generation: new.generation };
     let key = OWNER_KEY.to_string();
     let bytes = manifest::encode(&owner);
@@ -211,6 +220,6 @@ fn take_over(store: &dyn Store, new: &NewCluster, version: Version) -> Result<()
         Ok(_) => Ok(()),
         // An earlier attempt of the same put may have succeeded.
         Err(BucketError::ConditionFailed) if read_owner(store)?.0 == owner => Ok(()),
-        Err(error) => Err(format!("`{OWNER_KEY}` cannot be written: {error}")),
+        Err(error) => Err(anyhow!("`{OWNER_KEY}` cannot be written: {error}")),
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::{Context, anyhow, bail};
 use ringlog_bucket::{Store, ask, contents};
 use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
 use ringlog_metadata::{Image, TopicPartition};
@@ -76,14 +77,15 @@ pub(super) struct Survey<'a> {
 }
 
 /// What was learned from an object, and the bytes that replace it, if any.
-type Update<T> = Result<(T, Option<Vec<u8>>), String>;
+type Update<T> = anyhow::Result<(T, Option<Vec<u8>>)>;
 
 impl Survey<'_> {
-    pub fn run(&self) -> Result<Found, String> {
+    pub fn run(&self) -> anyhow::Result<Found> {
         let (metadata, old) = self.update(METADATA_KEY, |bytes| self.metadata(bytes))?;
-        let refused = |why: String| format!("`{METADATA_KEY}` cannot be restored: {why}");
-        let defaults =
-            backup::settings::defaults_to_restore(&old, self.statics).map_err(refused)?;
+        let refused = || format!("`{METADATA_KEY}` cannot be restored");
+        let defaults = backup::settings::defaults_to_restore(&old, self.statics)
+            .map_err(anyhow::Error::msg)
+            .with_context(refused)?;
         let topics = contents::topics(self.store).map_err(cannot_list)?;
         let listed =
             in_parallel(&topics, |id| contents::partitions(self.store, *id).map_err(cannot_list))?;
@@ -98,7 +100,9 @@ impl Survey<'_> {
         let vanished = held.iter().flat_map(|it| it.vanished.clone()).collect();
         let remote_logs: RemoteLogs =
             held.into_iter().filter_map(|it| Some((it.of, it.remote_log?))).collect();
-        let mut seed = restore::seed(&old, &remote_logs, self.new).map_err(refused)?;
+        let mut seed = restore::seed(&old, &remote_logs, self.new)
+            .map_err(anyhow::Error::msg)
+            .with_context(refused)?;
         backup::settings::restore(&mut seed, &defaults);
         let mut indexes = contents::offset_backups(self.store).map_err(cannot_list)?;
         if let Some(topic) = seed.topic_named(OFFSETS_TOPIC) {
@@ -106,7 +110,7 @@ impl Survey<'_> {
         }
         let offsets = in_parallel(&Vec::from_iter(indexes), |index| {
             let key = backup::offsets_key(*index);
-            self.update(&key, |bytes| self.offsets(*index, bytes, &metadata, (&seed, &remote_logs)))
+            self.update(&key, |bytes| self.offsets(*index, bytes, &metadata, &seed, &remote_logs))
         })?;
         Ok(Found { metadata, old, seed, defaults, remote_logs, offsets, absent, beyond, vanished })
     }
@@ -116,7 +120,7 @@ impl Survey<'_> {
         &self,
         key: &str,
         change: impl Fn(Option<&[u8]>) -> Update<T>,
-    ) -> Result<T, String> {
+    ) -> anyhow::Result<T> {
         for _ in 0..ATTEMPTS_MAX {
             let (bytes, version) = get(self.store, key)?.unzip();
             let (learned, successor) = change(bytes.as_deref())?;
@@ -127,29 +131,29 @@ impl Survey<'_> {
             match ask(self.store, Request::Put { key: key.into(), bytes, condition }) {
                 Ok(_) => return Ok(learned),
                 Err(BucketError::ConditionFailed) => {}
-                Err(error) => return Err(format!("`{key}` cannot be written: {error}")),
+                Err(error) => bail!("`{key}` cannot be written: {error}"),
             }
         }
-        Err(format!("`{key}` keeps changing. Stop the old cluster"))
+        Err(anyhow!("`{key}` keeps changing. Stop the old cluster"))
     }
 
-    fn check_generation(&self, found: u32) -> Result<(), String> {
+    fn check_generation(&self, found: u32) -> anyhow::Result<()> {
         let why = "a later restore has taken the bucket over, or an old version of the object \
                    `cluster` was put back";
-        if found > self.new.generation { Err(why.into()) } else { Ok(()) }
+        if found > self.new.generation { Err(anyhow!(why)) } else { Ok(()) }
     }
 
     fn metadata(&self, bytes: Option<&[u8]>) -> Update<(Head, Image)> {
-        let bytes =
-            bytes.ok_or(format!("the bucket lacks `{METADATA_KEY}`, the metadata's backup"))?;
-        let backup = Backup::decode(bytes).ok_or_else(|| unreadable(METADATA_KEY))?;
+        let bytes = bytes
+            .with_context(|| format!("the bucket lacks `{METADATA_KEY}`, the metadata's backup"))?;
+        let backup = Backup::decode(bytes).with_context(|| unreadable(METADATA_KEY))?;
         self.check_generation(backup.head.stamp.generation)?;
-        let image = backup.image().map_err(|error| format!("`{METADATA_KEY}`: {error}"))?;
+        let image = backup.image().with_context(|| format!("`{METADATA_KEY}`"))?;
         let fenced = restore::fence_backup(backup.head.clone(), backup.body, self.new.generation);
         Ok(((backup.head, image), Some(fenced.encode())))
     }
 
-    fn partition(&self, of: TopicPartition, is_restored: bool) -> Result<FoundPartition, String> {
+    fn partition(&self, of: TopicPartition, is_restored: bool) -> anyhow::Result<FoundPartition> {
         let keys = Keys::new(of.topic, of.index);
         // The listing comes first, because the fence gives an absent partition a manifest.
         let entries = contents::names(self.store, keys.prefix()).map_err(cannot_list)?;
@@ -170,7 +174,7 @@ impl Survey<'_> {
         Ok(FoundPartition { of, remote_log, is_absent, beyond, vanished })
     }
 
-    fn remote_log(&self, keys: &Keys, is_restored: bool) -> Result<Option<RemoteLog>, String> {
+    fn remote_log(&self, keys: &Keys, is_restored: bool) -> anyhow::Result<Option<RemoteLog>> {
         let attempt = || self.update(&keys.manifest(), |it| self.manifest(keys, it, is_restored));
         match attempt()? {
             // The old cluster may have written its first objects between the read and the listing.
@@ -185,7 +189,7 @@ impl Survey<'_> {
         bytes: Option<&[u8]>,
         is_restored: bool,
     ) -> Update<Option<RemoteLog>> {
-        let has_objects = || -> Result<bool, String> {
+        let has_objects = || -> anyhow::Result<bool> {
             let names = contents::names(self.store, keys.prefix()).map_err(cannot_list)?;
             Ok(names.iter().any(|entry| layout::parse_folder(entry).is_some()))
         };
@@ -209,7 +213,8 @@ impl Survey<'_> {
         index: i32,
         bytes: Option<&[u8]>,
         metadata: &Head,
-        (seed, remote_logs): (&Image, &RemoteLogs),
+        seed: &Image,
+        remote_logs: &RemoteLogs,
     ) -> Update<FoundOffsets> {
         let read = |bytes| {
             let backup = Backup::decode(bytes)?;
@@ -219,7 +224,7 @@ impl Survey<'_> {
             let why = unreadable(&backup::offsets_key(index));
             format!("{why}. Otherwise delete it, which gives up the committed offsets in it")
         };
-        let (entries, head) = bytes.map(|it| read(it).ok_or_else(damaged)).transpose()?.unzip();
+        let (entries, head) = bytes.map(|it| read(it).with_context(damaged)).transpose()?.unzip();
         let mut entries = entries.unwrap_or_default();
         let mut body = Vec::new();
         let taken_ms = head.as_ref().map(|head| head.taken_ms);
@@ -233,9 +238,9 @@ impl Survey<'_> {
 }
 
 /// An object with its version, or `None` if there is none.
-pub(super) fn get(store: &dyn Store, key: &str) -> Result<Option<(Vec<u8>, Version)>, String> {
+pub(super) fn get(store: &dyn Store, key: &str) -> anyhow::Result<Option<(Vec<u8>, Version)>> {
     object_in(ask(store, Request::get(key.into())))
-        .map_err(|error| format!("`{key}` cannot be read: {error}"))
+        .map_err(|error| anyhow!("`{key}` cannot be read: {error}"))
 }
 
 /// The error for an object that cannot be decoded.
@@ -246,15 +251,15 @@ pub(super) fn unreadable(key: &str) -> String {
     )
 }
 
-fn cannot_list(error: BucketError) -> String {
-    format!("the bucket cannot be listed: {error}")
+fn cannot_list(error: BucketError) -> anyhow::Error {
+    anyhow!("the bucket cannot be listed: {error}")
 }
 
 /// Maps `items` on several threads, and keeps their order.
 fn in_parallel<T: Sync, R: Send>(
     items: &[T],
-    map: impl Fn(&T) -> Result<R, String> + Sync,
-) -> Result<Vec<R>, String> {
+    map: impl Fn(&T) -> anyhow::Result<R> + Sync,
+) -> anyhow::Result<Vec<R>> {
     let map = &map;
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
