@@ -10,7 +10,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::load::{Latency, Loadgen, Running};
-use ringlog_testkit::machine::{Machine, WithoutAutogroups};
+use ringlog_testkit::machine::Machine;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server};
 use ringlog_testkit::table::Spread;
@@ -67,7 +67,6 @@ struct Pair {
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let machine = Machine::read(place)?;
     process::pin_to(LOAD_CPU)?;
-    let _fair = WithoutAutogroups::begin();
     let started = Instant::now();
     let mut pairs = Vec::<Pair>::new();
     for number in 1..=arguments.pairs {

@@ -20,7 +20,7 @@ mod socket;
 
 use harness::{Harness, Pace};
 use ringlog_testkit::load::Loadgen;
-use ringlog_testkit::machine::{Machine, WithoutAutogroups};
+use ringlog_testkit::machine::Machine;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::LOAD_CPU;
 use ringlog_testkit::{Failure, process};
@@ -66,7 +66,6 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     }
     socket::allow_many()?;
     process::pin_to(LOAD_CPU)?;
-    let _fair = WithoutAutogroups::begin();
     let mut harness = Harness {
         place,
         loadgen: Loadgen::new(place.binaries(), Some(LOAD_CPU)),

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::load::{Loadgen, Report};
-use ringlog_testkit::machine::{Machine, WithoutAutogroups};
+use ringlog_testkit::machine::Machine;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server};
 use ringlog_testkit::table::{Spread, median};
@@ -123,7 +123,6 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         if arguments.quick { QUICK } else { Scale { seconds: arguments.minutes * 60, ..FULL } };
     let machine = Machine::read(place)?;
     process::pin_to(LOAD_CPU)?;
-    let _fair = WithoutAutogroups::begin();
     let folder = TemporaryFolder::new(place.work(), "soak")?;
     let mut flags = vec!["--memory", scale.memory];
     flags.extend(arguments.broker.iter().map(String::as_str));

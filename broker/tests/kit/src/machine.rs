@@ -10,8 +10,6 @@ use crate::place::Place;
 use crate::procfs::number_after;
 use crate::{Failure, process};
 
-const AUTOGROUPS: &str = "/proc/sys/kernel/sched_autogroup_enabled";
-
 /// The machine on which an experiment ran, with the commit and the date.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Machine {
@@ -54,39 +52,6 @@ impl Machine {
             "{}, {} cores, {} GiB, Linux {}; commit {}; {}",
             self.cpu, self.cores, self.memory_gib, self.kernel, self.commit, self.date
         )
-    }
-}
-
-/// Disables Linux's autogroup scheduling until this guard is dropped.
-///
-/// Autogroups divide CPU time by session instead of by process. On Linux 6.18, they were seen to
-/// keep the kernel thread that completes direct writes off a busy core for 6 seconds.
-#[derive(Debug)]
-pub struct WithoutAutogroups {
-    was_on: bool,
-}
-
-impl WithoutAutogroups {
-    /// Disables autogroups if they are enabled and this process has the permission.
-    pub fn begin() -> Self {
-        let is_on = fs::read_to_string(AUTOGROUPS).is_ok_and(|text| text.trim() == "1");
-        let was_on = is_on && fs::write(AUTOGROUPS, "0").is_ok();
-        if was_on {
-            eprintln!("setting {AUTOGROUPS} to 0 for this run");
-        } else if is_on {
-            eprintln!("cannot set {AUTOGROUPS} to 0: busy clients may delay writes for seconds");
-        }
-        Self { was_on }
-    }
-}
-
-impl Drop for WithoutAutogroups {
-    fn drop(&mut self) {
-        if self.was_on
-            && let Err(error) = fs::write(AUTOGROUPS, "1")
-        {
-            eprintln!("cannot restore {AUTOGROUPS} to 1: {error}");
-        }
     }
 }
 
