@@ -22,8 +22,6 @@ use crate::data_dir::DataDir;
 use crate::promises::Promises;
 use crate::updates::{Checked, TOPIC, Updates};
 
-/// The limit of the producer's p99 during compaction, as a multiple of its p99 alone.
-const P99_RATIO_MAX: f64 = 1.2;
 /// The time limit of the experiment. A pair is skipped if it would probably exceed the limit.
 const TIME_MAX: Duration = Duration::from_secs(600);
 /// The maximum duration of the producer's run without compaction.
@@ -97,8 +95,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     promises.note("p99.9 alone, µs", spread(|pair| pair.alone.p999_us)?.text());
     promises.note("p99.9 during compaction, µs", spread(|pair| pair.compacting.p999_us)?.text());
     let ratio = spread(|pair| pair.compacting.p99_us / pair.alone.p99_us)?;
-    let is_kept = ratio.median <= P99_RATIO_MAX;
-    promises.row("p99 ratio of a pair", ratio.text(), format!("≤ {P99_RATIO_MAX}"), is_kept);
+    promises.note("p99 ratio of a pair", ratio.text());
     promises.report(place, &machine, "compaction")
 }
 

@@ -15,7 +15,7 @@
 //! | `loadgen` | checks the load generator against real nodes, and beside Kafka's Java clients |
 //! | `large-machine` | checks one broker with up to 64 shards, and with throttled or frozen disks |
 //! | `devices` | kills the broker in a virtual machine whose disks checksum their writes |
-//! | `soak` | runs for an hour at half load; memory, descriptors and latency must not drift |
+//! | `soak` | runs for an hour at half load; memory, descriptors and disk use must not grow |
 //! | `record` | runs a proxy that saves clients' frames as seeds for the fuzz targets |
 //! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |
 //! | `cluster` | runs Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
@@ -110,7 +110,7 @@ enum Suite {
     Commands,
     /// Compact ten million updates, and measure a producer's latency meanwhile
     Compaction(compaction::Arguments),
-    /// Half load with retention and compaction: memory, descriptors and latency must not drift
+    /// Half load with retention and compaction: memory, descriptors and disk use must not grow
     Soak(soak::Arguments),
     /// Check the load generator against real nodes, and beside Kafka's Java clients
     Loadgen(loadgen::Arguments),

@@ -26,11 +26,11 @@ struct Row {
 pub struct Promises {
     /// The part of the experiment that rows belong to from now on.
     pub part: &'static str,
-    /// Whether this run is a test rather than a benchmark. A test reports the figures that depend
-    /// on the machine's speed, but does not enforce their limits; see [`Promises::of_speed`].
+    /// Whether this is a quick run. It reports the figures that depend on the machine's speed, but
+    /// does not enforce their limits; see [`Promises::of_speed`].
     pub ignores_speed: bool,
     rows: Vec<Row>,
-    /// True during [`Promises::of_speed`] in a test.
+    /// True during [`Promises::of_speed`] in a quick run.
     drops_limits: bool,
 }
 

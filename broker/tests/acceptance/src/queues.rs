@@ -20,7 +20,7 @@ use crate::promises::Promises;
 /// The options of `cargo acceptance queues`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Use small sizes and Apache Kafka's saved answers, and do not enforce the limits on speed
+    /// Use small sizes and Apache Kafka's saved answers
     #[arg(long)]
     quick: bool,
     /// Parts to run
@@ -77,7 +77,6 @@ impl Arguments {
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let machine = Machine::read(place)?;
     let mut promises = Promises::default();
-    promises.ignores_speed = arguments.quick;
     for part in &arguments.parts {
         let (name, run): (_, Run) = match part {
             Part::Clients => ("clients", oracle::clients),

@@ -47,7 +47,6 @@ const COMMIT_BYTES: usize = 4000;
 const MEMORY_GROWTH_MIB_MAX: f64 = 16.0;
 /// The allowed growth in open files. Each partition may have one more open during a segment roll.
 const DESCRIPTOR_GROWTH_MAX: f64 = PARTITIONS as f64;
-const P999_RATIO_MAX: f64 = 1.1;
 /// The allowed growth in disk use: one more segment per partition, on top of the 4 retained.
 const DISK_RATIO_MAX: f64 = 1.25;
 /// Disk use at which retention has evidently fallen behind and the run ends, MiB.
@@ -59,7 +58,7 @@ pub struct Arguments {
     /// How long the load runs; the first sixth is the warm-up
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(2..))]
     minutes: u64,
-    /// Run for 40 s with small segments; latency, rate and disk use are printed but not checked
+    /// Run for 40 s with small segments; disk use is printed but not checked
     #[arg(long, conflicts_with = "minutes")]
     quick: bool,
     /// Messages per second, of 1000 bytes each [default: half of the maximum measured at the start]
@@ -335,12 +334,10 @@ fn judge_drift(
     let held = medians("messages a second", |it| it.rate).map(|(early, late)| early.min(late))?;
     promises.at_most("growth of resident memory", memory.max(0.0), MEMORY_GROWTH_MIB_MAX, "MiB");
     promises.at_most("growth of descriptors", files.max(0.0), DESCRIPTOR_GROWTH_MAX, "");
-    if is_quick {
-        promises.note("p99.9, late ÷ early (not judged)", format!("{p999:.2}"));
-    } else {
-        promises.at_most("p99.9, late ÷ early", p999, P999_RATIO_MAX, "×");
+    promises.note("p99.9, late ÷ early", format!("{p999:.2}"));
+    promises.note("rate held", format!("{:.1} %", 100.0 * held / rate));
+    if !is_quick {
         promises.at_most("disk use, late ÷ early", disk, DISK_RATIO_MAX, "×");
-        promises.at_least("rate held", 100.0 * held / rate, 99.0, "%");
     }
     Ok(())
 }

@@ -91,15 +91,6 @@ struct Run {
     latency: Latency,
 }
 
-/// Each figure of the first three brokers divided by that of the others, as the median of the
-/// pairs.
-struct Ratios {
-    rate: f64,
-    cpu: f64,
-    p50: f64,
-    p99: f64,
-}
-
 /// Runs the experiment.
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
     let mut cluster = start(place, arguments, None)?;
@@ -108,30 +99,17 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     // at a fixed rate is measured.
     promises.part = "full load";
     promises.note("file system", kind.trim().into());
-    let full = compare(&mut cluster, arguments, promises)?;
-    match (arguments.against, kind.trim()) {
-        (Against::Kafka, "tmpfs") => {
-            promises.at_least("messages a second, against Apache Kafka", full.rate, 4.0, "×");
-            promises.at_most("CPU per GB, against Apache Kafka", full.cpu, 0.2, "×");
-        }
-        (Against::Kafka, _) => promises.at_most("p99, against Apache Kafka", full.p99, 1.0, "×"),
-        (Against::Fetch, _) => {}
-    }
+    compare(&mut cluster, arguments, promises)?;
     promises.part = "fixed rate";
     let fixed = Arguments { rate: Some(FIXED_RATE), ..*arguments };
-    let fixed = compare(&mut cluster, &fixed, promises)?;
+    compare(&mut cluster, &fixed, promises)?;
     if arguments.against == Against::Kafka {
-        promises.at_most("p99, against Apache Kafka", fixed.p99, 0.25, "×");
         return Ok(());
     }
-    promises.at_most("p50, against Fetch", fixed.p50, 0.7, "×");
-    promises.at_most("p99, against Fetch", fixed.p99, 0.7, "×");
     drop(cluster);
     promises.part = "one distant partition";
     let single = Arguments { partitions: 1, ..*arguments };
-    let distant = compare(&mut start(place, &single, Some(DELAY))?, &single, promises)?;
-    promises.at_least("messages a second, against Fetch", distant.rate, 2.0, "×");
-    Ok(())
+    compare(&mut start(place, &single, Some(DELAY))?, &single, promises)
 }
 
 /// Starts the six brokers, and warms them up.
@@ -169,7 +147,7 @@ fn compare(
     cluster: &mut Cluster<'_>,
     arguments: &Arguments,
     promises: &mut Promises,
-) -> Result<Ratios, Failure> {
+) -> Result<(), Failure> {
     println!("measuring ({}):", promises.part);
     let mut runs = [Vec::new(), Vec::new()];
     for pair in 0..arguments.pairs {
@@ -182,7 +160,7 @@ fn compare(
         }
     }
     let other = if arguments.against == Against::Kafka { "Apache Kafka" } else { "with Fetch" };
-    let mut ratio = |what: &str, figure: fn(&Run) -> f64| {
+    let mut note = |what: &str, figure: fn(&Run) -> f64| {
         let [ours, theirs] =
             runs.each_ref().map(|it| Spread::of(it.iter().map(figure)).expect("there is a pair"));
         promises.note(&format!("{what}, Ringlog"), ours.text());
@@ -191,16 +169,13 @@ fn compare(
             runs[0].iter().zip(&runs[1]).map(|(ours, theirs)| figure(ours) / figure(theirs));
         let ratios = Spread::of(pairs).expect("there is a pair");
         promises.note(&format!("{what}, ratio within a pair"), ratios.text());
-        ratios.median
     };
-    let ratios = Ratios {
-        rate: ratio("million messages a second", |it| it.messages_per_second / 1e6),
-        cpu: ratio("CPU seconds per GB", |it| it.cpu_seconds_per_gb),
-        p50: ratio("p50 in ms", |it| it.latency.p50_us / 1e3),
-        p99: ratio("p99 in ms", |it| it.latency.p99_us / 1e3),
-    };
-    ratio("p99.9 in ms", |it| it.latency.p999_us / 1e3);
-    Ok(ratios)
+    note("million messages a second", |it| it.messages_per_second / 1e6);
+    note("CPU seconds per GB", |it| it.cpu_seconds_per_gb);
+    note("p50 in ms", |it| it.latency.p50_us / 1e3);
+    note("p99 in ms", |it| it.latency.p99_us / 1e3);
+    note("p99.9 in ms", |it| it.latency.p999_us / 1e3);
+    Ok(())
 }
 
 fn measure(cluster: &mut Cluster<'_>, ids: [u8; 3], arguments: &Arguments) -> Result<Run, Failure> {

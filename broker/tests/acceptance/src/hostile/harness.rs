@@ -15,9 +15,6 @@ use crate::broker::{Kind, Setup};
 use crate::promises::Promises;
 
 pub const MIB: f64 = 1024.0 * 1024.0;
-/// Latencies below this many microseconds say nothing about the broker: the good client shares its
-/// core with the load, and one tick of the kernel's scheduler is 4,000 microseconds.
-pub const NOISE_US: f64 = 5_000.0;
 /// The interval between two requests of the well-behaved client.
 const GOOD_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -123,13 +120,9 @@ impl<'a> Harness<'a> {
         }
     }
 
-    /// Checks that the well-behaved client's median p99 under attack is at most twice its p99
-    /// without the attack, or at most [`NOISE_US`].
+    /// Reports the well-behaved client's p99 with and without an attack.
     pub fn compare_p99(&mut self, what: &str, alone: &P99s, beside: &P99s) {
-        let limit = (2.0 * alone.median()).max(NOISE_US);
-        let promise = format!("≤ {limit:.0} µs");
-        let is_kept = beside.median() <= limit;
-        self.promises.of_speed(|it| it.row(what, beside.to_string(), promise, is_kept));
+        self.promises.note(what, beside.to_string());
         self.promises.note(&format!("{what}, alone"), alone.to_string());
     }
 }

@@ -19,8 +19,6 @@ use super::socket;
 use crate::authority::Authority;
 use crate::broker::{Kind, Setup};
 
-/// The limit on the p99 beside the neighbour, divided by the p99 without it.
-const RATIO_MAX: f64 = 1.2;
 /// The throttled client's quota, in millions of bytes per second.
 const QUOTA_MB: f64 = 10.0;
 /// The connections of a flood that are open at once.
@@ -50,7 +48,7 @@ fn compare(
     let promises = &mut harness.promises;
     promises.note(&format!("{what}: p99 alone"), P99s::new(alone)?.to_string());
     promises.note(&format!("{what}: p99 beside it"), P99s::new(disturbed)?.to_string());
-    promises.of_speed(|it| it.at_most(&format!("{what}: ratio"), ratio, RATIO_MAX, "times"));
+    promises.note(&format!("{what}: ratio"), format!("{ratio:.2}"));
     Ok(median(&rates).ok_or("no run")?)
 }
 

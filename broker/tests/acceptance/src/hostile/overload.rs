@@ -28,6 +28,9 @@ const PROBE_EVERY: Duration = Duration::from_millis(10);
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// How soon after the overload ends the broker must answer normally again.
 const RECOVERY_MAX: Duration = Duration::from_secs(1);
+/// Latencies below this many microseconds say nothing about the broker: the good client shares its
+/// core with the load, and one tick of the kernel's scheduler is 4,000 microseconds.
+const NOISE_US: f64 = 5_000.0;
 /// The fraction of its normal maximum throughput that the broker must keep under overload.
 const THROUGHPUT_MIN: f64 = 0.5;
 const SMALL: [&str; 4] = ["--message-bytes", "100", "--batch-messages", "10"];
@@ -158,7 +161,7 @@ fn told(harness: &mut Harness<'_>, samples: &[Sample], (began, end): Span) -> Re
     harness
         .promises
         .of_speed(|it| it.at_least("its answers under load", answered, 1.0, "a second"));
-    let good = (2.0 * p99_us(&before)).max(super::harness::NOISE_US);
+    let good = (2.0 * p99_us(&before)).max(NOISE_US);
     let recovered = (0..40).map(|step| end + QUIET_PERIOD * step / 40).find(|&from| {
         let window = between(from, from + QUIET_PERIOD / 2);
         !window.is_empty() && p99_us(&window) <= good

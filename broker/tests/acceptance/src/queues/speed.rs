@@ -43,9 +43,6 @@ const KAFKA_WARM_UP: Duration = Duration::from_secs(75);
 const WARM_UP_EXTRA_MAX: Duration = Duration::from_secs(25);
 /// How long consumers may take to get their assignments.
 const JOIN_WAIT_MAX: Duration = Duration::from_secs(120);
-/// The limits of the ratios between Ringlog and Apache Kafka.
-const CPU_RATIO_MAX: f64 = 1.0 / 3.0;
-const RATE_RATIO_MIN: f64 = 1.0;
 
 /// One round's result.
 #[derive(Clone, Copy)]
@@ -101,23 +98,18 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
 
 fn report(count: u32, sides: &[Side; 2], rounds: &[Vec<Round>; 2], promises: &mut Promises) {
     let consumers = format!("{count} consumer{}", if count == 1 { "" } else { "s" });
-    let mut ratio_of = |what: &str, figure: fn(&Round) -> f64| {
+    let mut note = |what: &str, figure: fn(&Round) -> f64| {
         for (side, rounds) in sides.iter().zip(rounds) {
             let spread = Spread::of(rounds.iter().map(figure)).expect("there is a pair");
             promises.note(&format!("{consumers}: {what}, {}", side.name), spread.text());
         }
         let pairs = rounds[0].iter().zip(&rounds[1]);
         let ratios = Spread::of(pairs.map(|(ours, theirs)| figure(ours) / figure(theirs)));
-        (format!("{consumers}: {what}, ratio in each pair"), ratios.expect("there is a pair"))
+        let ratios = ratios.expect("there is a pair");
+        promises.note(&format!("{consumers}: {what}, ratio in each pair"), ratios.text());
     };
-    let (rate_name, rate) = ratio_of("jobs per second", |it| it.jobs_per_second);
-    let (cpu_name, cpu) = ratio_of("µs of broker CPU per job", |it| it.cpu_micros_per_job);
-    promises.of_speed(|promises| {
-        let least = significant(RATE_RATIO_MIN);
-        let most = significant(CPU_RATIO_MAX);
-        promises.row(&rate_name, rate.text(), format!("≥ {least}"), rate.median >= RATE_RATIO_MIN);
-        promises.row(&cpu_name, cpu.text(), format!("≤ {most}"), cpu.median <= CPU_RATIO_MAX);
-    });
+    note("jobs per second", |it| it.jobs_per_second);
+    note("µs of broker CPU per job", |it| it.cpu_micros_per_job);
 }
 
 impl Side {

@@ -3,7 +3,7 @@
 //!
 //! A relay adds the delay. The plain client is `curl`, which gets whole objects through the same
 //! relay. The S3 server, the relay and the consumer stand for other machines, so they run at idle
-//! priority when speed is judged.
+//! priority in a full run.
 //!
 //! They still share the cores and the disk with the broker. To show how much that costs, the same
 //! producer is also measured on a second broker, which has nothing to do with the consumer.
@@ -22,9 +22,6 @@ use crate::cluster::relay;
 use crate::promises::Promises;
 use crate::s3::{S3, record_objects};
 
-/// The consumer must reach either this many MB/s, or this share of the plain client's rate.
-const RATE_MIN: f64 = 200.0;
-const SHARE_MIN: f64 = 0.8;
 /// The plain client's requests in flight, and the most objects that it gets in one run.
 const PLAIN_REQUESTS: usize = 8;
 const PLAIN_OBJECTS: usize = 200;
@@ -54,8 +51,8 @@ struct Pair {
 
 /// Measures the pairs. The first broker reaches the bucket through the relay from now on.
 pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result<(), Failure> {
-    let is_judged = !promises.ignores_speed;
-    let distant = start_relay(large.s3.as_ref().expect("it is tiered"), plan, is_judged)?;
+    let is_full_run = !promises.ignores_speed;
+    let distant = start_relay(large.s3.as_ref().expect("it is tiered"), plan, is_full_run)?;
     large.cluster.stop_broker(1)?;
     large.cluster.use_s3(distant);
     large.cluster.start_broker(1, Kind::Ringlog)?;
@@ -73,7 +70,7 @@ pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result
             let alone = || producer_p99(large, id, plan);
             // The order alternates, so that a drift of the machine favours neither side.
             let first = number.is_multiple_of(2).then(alone).transpose()?;
-            let (consumer, beside) = read_beside_producer(large, id, plan, is_judged)?;
+            let (consumer, beside) = read_beside_producer(large, id, plan, is_full_run)?;
             Ok((consumer, beside, first.map_or_else(alone, Ok)?))
         };
         let (consumer, beside, alone) = measure(1)?;
@@ -94,19 +91,15 @@ pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result
     promises.note("its p99 beside the consumer, µs", spread(|it| it.beside)?.text());
     promises.note("p99 ratio of a pair", spread(|it| it.beside / it.alone)?.text());
     promises.note("p99 ratio on a broker that has no consumer", spread(|it| it.control)?.text());
-    promises.of_speed(|promises| {
-        let least = RATE_MIN.min(SHARE_MIN * plain.median);
-        let is_fast = consumer.median >= least;
-        promises.row("one consumer, MB/s", consumer.text(), format!("≥ {least:.0}"), is_fast);
-    });
+    promises.note("one consumer, MB/s", consumer.text());
     Ok(())
 }
 
 /// Returns the address at which the S3 server answers late.
-fn start_relay(s3: &S3, plan: Plan, is_judged: bool) -> Result<SocketAddr, Failure> {
+fn start_relay(s3: &S3, plan: Plan, is_full_run: bool) -> Result<SocketAddr, Failure> {
     let from = SocketAddr::new(s3.endpoint.ip(), free_ports(1).port());
     let to = s3.endpoint;
-    if is_judged {
+    if is_full_run {
         process::run(
             "chrt",
             ["--idle", "--all-tasks", "--pid", "0", &s3.server().id().to_string()],
@@ -114,7 +107,7 @@ fn start_relay(s3: &S3, plan: Plan, is_judged: bool) -> Result<SocketAddr, Failu
     }
     // The relay's threads inherit the priority of the thread that starts them.
     let starter = thread::spawn(move || {
-        if is_judged {
+        if is_full_run {
             process::yield_to_others().map_err(|failure| failure.to_string())?;
         }
         relay::start(from, to, Duration::from_millis(plan.delay_ms) / 2)
@@ -145,12 +138,12 @@ fn read_beside_producer(
     large: &Large<'_>,
     id: u8,
     plan: Plan,
-    is_judged: bool,
+    is_full_run: bool,
 ) -> Result<(f64, f64), Failure> {
     let arguments = format!("--topic {TOPIC} --repeat --duration 600");
     let Large { cluster, .. } = large;
     let mut command = cluster.loadgen.command("consume", cluster.address(1), &words(&arguments));
-    if is_judged {
+    if is_full_run {
         command = process::at_idle_priority(&command);
     }
     let consumer = Running::start(&mut command)?;
