@@ -19,6 +19,9 @@ use crate::promises::Promises;
 
 /// Longer than a leader holds an idle follower's fetch (`replica.fetch.wait.max.ms`).
 const FETCH_IS_ANSWERED: Duration = Duration::from_millis(700);
+/// Kafka's default. Without it, a Ringlog controller fences a broker after 2 s, which is less than
+/// [`dead_leader`] pauses the next leader.
+const SESSION_TIMEOUT: &str = "broker.session.timeout.ms=9000";
 
 /// The options of `cargo acceptance cluster stalls`.
 #[derive(clap::Args)]
@@ -33,7 +36,8 @@ pub struct Arguments {
 /// Runs the experiment. Needs root, and a file system with `chattr +i`.
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "stalls";
-    let mut cluster = Cluster::start(place, &arguments.topology, Options::default())?;
+    let options = Options { settings: vec![SESSION_TIMEOUT], ..Options::default() };
+    let mut cluster = Cluster::start(place, &arguments.topology, options)?;
     cluster.probe()?;
     election_under_load(&mut cluster, promises)?;
     failed_follower(&mut cluster, promises)?;
