@@ -50,6 +50,7 @@ fn other_shards_replay_many_laps_and_leave_deleted_topics_out() {
 }
 
 #[test]
+#[ignore = "needs a file system with direct I/O"]
 fn the_replay_waits_for_a_late_write_of_the_killed_broker() {
     let dir = Dir::fresh();
     let mut broker = launch("--shards 1 --memory 64M", &dir).start();
@@ -62,9 +63,7 @@ fn the_replay_waits_for_a_late_write_of_the_killed_broker() {
     // A write in flight keeps its file open, as this handle does.
     let segment = dir.path().join("orders-0/00000000000000000000.log");
     let in_flight = File::open_direct(&segment, OpenMode::Write).unwrap();
-    if !in_flight.is_direct() {
-        return;
-    }
+    assert!(in_flight.is_direct());
     let broker = launch("--shards 1 --memory 64M", &dir).start_unready();
     eventually("the wait", || broker.lines_with("waiting for the last writes").pop());
     let late = File::open_buffered(&segment, OpenMode::Write).unwrap();

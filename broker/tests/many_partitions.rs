@@ -342,11 +342,11 @@ impl Bench {
     }
 }
 
-/// A data directory in `/dev/shm`, if that exists. On a disk, creating each partition costs
-/// milliseconds of flushes, which these tests are not about.
+/// A data directory in `/dev/shm`, unless that is small, as in a container. On a disk, creating
+/// each partition costs milliseconds of flushes, which these tests are not about.
 fn dir(name: &str) -> Dir {
     let memory = Path::new("/dev/shm");
-    if memory.is_dir() {
+    if rustix::fs::statvfs(memory).is_ok_and(|it| it.f_bavail * it.f_frsize >= 1 << 30) {
         Dir::at(memory.join(format!("ringlog-test-{name}-{}", std::process::id())))
     } else {
         Dir::fresh()

@@ -496,6 +496,8 @@ fn connections_beyond_the_limit_are_closed(backend: Backend) {
 }
 
 fn many(backend: Backend, host: Host, connections: usize, change: impl FnOnce(&mut ShardConfig)) {
+    // Both ends of each connection are in this process, and the usual soft limit is 1,024 files.
+    ringlog_shard::probe::raise_open_files();
     let (handle, counts, addr) = serve(backend, |config| {
         config.host = host;
         change(config);
