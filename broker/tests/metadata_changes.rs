@@ -1,13 +1,7 @@
-//! Metadata changes on a real broker: the controller runs ahead of the shards, and the cost of a
-//! change does not depend on how many partitions exist.
-//!
-//! The measurement creates 20,000 logs, so it runs on request:
-//! `cargo test --test broker one_more_topic -- --ignored --nocapture`. With `TMPDIR=/dev/shm` the
-//! disk's flushes do not hide the broker's own work.
+//! Metadata changes on a real broker: the controller runs ahead of the shards.
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
@@ -24,17 +18,14 @@ use crate::common::{Client, Dir, eventually};
 
 const PARTITIONS: i32 = 4;
 
-fn create_request(
-    names: impl IntoIterator<Item = String>,
-    num_partitions: i32,
-) -> CreateTopicsRequest {
-    let topic = |name| CreatableTopic {
-        name,
-        num_partitions,
+fn create_request(name: &str) -> CreateTopicsRequest {
+    let topic = CreatableTopic {
+        name: name.into(),
+        num_partitions: PARTITIONS,
         replication_factor: -1,
         ..Default::default()
     };
-    CreateTopicsRequest { topics: names.into_iter().map(topic).collect(), ..Default::default() }
+    CreateTopicsRequest { topics: vec![topic], ..Default::default() }
 }
 
 fn metadata_high_watermark(client: &mut Client) -> i64 {
@@ -79,8 +70,7 @@ fn stall_recreation(dir: &Dir) -> StalledRecreation {
     let request = DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
     deleter.send(&delete_topics::API, 5, &request);
     await_commit("the deletion is committed");
-    let correlation_id =
-        creator.send(&create_topics::API, 7, &create_request(["t".into()], PARTITIONS));
+    let correlation_id = creator.send(&create_topics::API, 7, &create_request("t"));
     await_commit("the creation is committed");
     StalledRecreation { broker, obstacle, creator, correlation_id }
 }
@@ -119,44 +109,4 @@ fn checkpoint_lines_of_a_deleted_topic_do_not_apply_to_its_successor_after_a_cra
     let broker = Launch { flags: "--shards 2 --memory 128M", data, ..Launch::default() }.start();
     assert_topic_is_empty_and_writable(&broker);
     assert_eq!(broker.lines_with("ERROR"), [""; 0]);
-}
-
-fn broker_with(topics: usize, partitions_each: i32) -> Process {
-    let broker = Launch { flags: "--shards 2 --memory 512M", ..Launch::default() }.start();
-    let mut client = broker.client();
-    let names: Vec<_> = (0..topics).map(|number| format!("topic.{number}")).collect();
-    for names in names.chunks(1000 / partitions_each as usize) {
-        let request = create_request(names.to_vec(), partitions_each);
-        let response: CreateTopicsResponse = client.call(&create_topics::API, 7, &request);
-        assert!(response.topics.iter().all(|topic| topic.error_code.is_none()));
-    }
-    broker
-}
-
-/// The median latency of CreateTopics on each broker. The brokers take turns, so that they see the
-/// same load. Each keeps its new topics, which is why there are few rounds.
-fn median_create_latencies(brokers: [&Process; 2]) -> [Duration; 2] {
-    const ROUNDS: usize = 41;
-    let mut runs = brokers.map(|broker| (broker.client(), Vec::new()));
-    for round in 0..ROUNDS {
-        for (client, latencies) in &mut runs {
-            let start = Instant::now();
-            client.create(&format!("extra.{round}"), 1);
-            latencies.push(start.elapsed());
-        }
-    }
-    runs.map(|(_, mut latencies)| *latencies.select_nth_unstable(ROUNDS / 2).1)
-}
-
-#[test]
-#[ignore = "a measurement that creates 20,000 logs"]
-fn one_more_topic_costs_at_most_twice_as_much_with_ten_thousand_partitions_as_with_ten() {
-    let ratios = [10_000, 10].map(|topics| {
-        let large = broker_with(topics, 10_000 / topics as i32);
-        let [few, many] = median_create_latencies([&broker_with(10, 1), &large]);
-        let ratio = many.div_duration_f64(few);
-        println!("10 partitions: {few:?}; 10,000 in {topics} topics: {many:?}; ratio {ratio:.2}");
-        ratio
-    });
-    assert!(ratios.iter().all(|ratio| *ratio <= 2.0), "{ratios:?}");
 }

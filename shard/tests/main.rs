@@ -22,6 +22,5 @@ macro_rules! on_each_backend {
 }
 
 mod disk;
-mod ideal_broker;
 mod shards;
 mod sockets;

@@ -276,58 +276,46 @@ fn coalescing_does_not_delay_timers(backend: Backend) {
     handle.join().unwrap();
 }
 
-/// What the measurements compare.
-const SETUPS: [(Backend, Host); 3] = [
-    (Backend::Epoll, Host::Bare),
-    (Backend::IoUring, Host::Bare),
-    (Backend::IoUring, Host::Glommio),
-];
-
-/// The CPU time that all threads of this process have used.
-fn cpu_time() -> Duration {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
-    let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
-    let ticks: u64 = fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap();
-    Duration::from_millis(ticks * 10)
+/// The CPU time that the two shards with this [`ShardConfig::thread_name`] have used.
+fn cpu_time(thread_name: &str) -> Duration {
+    let mut times = Vec::new();
+    for thread in std::fs::read_dir("/proc/self/task").unwrap() {
+        // A thread of another test may have ended meanwhile.
+        let Ok(stat) = std::fs::read_to_string(thread.unwrap().path().join("stat")) else {
+            continue;
+        };
+        let (name, fields) = stat.rsplit_once(')').unwrap();
+        if name.contains(thread_name) {
+            let fields: Vec<&str> = fields.split_whitespace().collect();
+            let ticks = fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap();
+            times.push(Duration::from_millis(ticks * 10));
+        }
+    }
+    assert!(times.len() >= 2, "the shards' threads were not found");
+    times.iter().sum()
 }
 
-#[test]
-#[ignore = "measures this process alone: cargo test -- --ignored --test-threads 1"]
-fn idle_shards_cost_nothing() {
-    for (backend, host) in SETUPS {
-        let (handle, _) = start(backend, |config| config.host = host);
-        std::thread::sleep(Duration::from_millis(300));
-        let before = cpu_time();
+fn idle_shards_cost_nothing(backend: Backend) {
+    let thread_name = if backend == Backend::Epoll { "idle-epoll" } else { "idle-uring" };
+    for host in [Host::Bare, Host::Glommio] {
+        let (handle, reports) = start(backend, |config| {
+            config.host = host;
+            config.thread_name = thread_name;
+        });
+        // After a round trip, both shards have started.
+        handle.post(ShardId(0), Message::Play { rounds: 1, pause: Duration::ZERO });
+        reports.recv_timeout(Duration::from_secs(30)).unwrap();
+        let before = cpu_time(thread_name);
         std::thread::sleep(Duration::from_secs(2));
-        let used = cpu_time() - before;
+        let used = cpu_time(thread_name).saturating_sub(before);
         assert!(used <= Duration::from_millis(20), "{host:?} used {used:?} in 2 s of idleness");
-        println!("{backend:?} {host:?}: {used:?} CPU in 2 s of idleness");
         handle.stop();
         handle.join().unwrap();
     }
 }
 
-#[test]
-#[ignore = "a measurement: cargo test --release -- --ignored --nocapture"]
-fn ping_pong_latency() {
-    for (backend, host) in SETUPS {
-        for (name, spin, pause) in [("awake", 50, 0), ("asleep", 0, 200), ("asleep, spin", 50, 200)]
-        {
-            let cpus = Some(vec![0, 1]);
-            let change = |config: &mut ShardConfig| {
-                config.host = host;
-                config.cpus = cpus;
-                config.spin = Duration::from_micros(spin);
-            };
-            let rounds = if pause == 0 { 200_000 } else { 5000 };
-            let times = play(backend, change, rounds, Duration::from_micros(pause));
-            let at = |part: f64| times[(times.len() as f64 * part) as usize];
-            println!("{backend:?} {host:?} {name}: p50 {:?} p99 {:?}", at(0.5), at(0.99));
-        }
-    }
-}
-
 on_each_backend!(
+    idle_shards_cost_nothing,
     ping_pong,
     ping_pong_between_sleepers,
     ping_pong_on_the_glommio_host,

@@ -4,6 +4,7 @@
 
 mod long;
 mod node;
+mod partitions;
 mod sweep;
 
 use std::io::Write;

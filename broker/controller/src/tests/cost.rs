@@ -1,6 +1,5 @@
 //! Creating a topic costs about the same with 10,000 partitions as with 10: from the request to the
-//! delta, and everything that a shard computes from the delta. `broker/tests/metadata_changes.rs`
-//! measures the same on a real broker.
+//! delta, and everything that a shard computes from the delta.
 //!
 //! The fastest of many alternating runs is compared. A run is much shorter than a time slice and
 //! other load can only slow it down, so the result holds on a busy machine.
