@@ -12,9 +12,9 @@ jobs:
       names: ${{ steps.list.outputs.names }}
     steps:
       - uses: actions/checkout@v4
-      # These parts judge latency, and a shared runner is too noisy for that.
+      # These parts judge times and rates, and a shared runner is too noisy for that.
       - id: list
-        run: echo "names=$(.ci/nightly --list | grep -Evx 'loadgen|neighbours|soak|year' | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
+        run: echo "names=$(.ci/nightly --list | grep -Evx 'hostile|loadgen|year' | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
   run:
     needs: parts
     runs-on: ubuntu-24.04

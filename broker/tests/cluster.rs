@@ -325,7 +325,7 @@ fn a_voter_restarts_as_a_broker_only_after_it_was_removed() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_plan_outlives_its_command_and_does_not_throttle_a_restarted_broker() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[1]);
@@ -421,7 +421,7 @@ fn a_node_has_caught_up_only_when_its_replicas_are_in_sync() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_broker_with_more_topics_than_one_round_may_change_is_decommissioned() {
     let mut cluster = Cluster::new();
     cluster.session_ms = 600_000;

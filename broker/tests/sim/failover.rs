@@ -193,7 +193,7 @@ fn stalled_disks_fence_nobody_and_cause_no_election() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn two_wiped_nodes_found_no_new_cluster() {
     tell(Duration::ZERO, async |story| {
         story.node(3).crash(Crash::Kill);

@@ -164,7 +164,7 @@ fn disks_violate_no_invariant() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn disks_give_the_same_trace_twice() {
     check_determinism(&DISKS);
 }
@@ -175,7 +175,7 @@ fn clusters_violate_no_invariant() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn cluster_gives_the_same_trace_twice() {
     check_determinism(&CLUSTER);
 }
@@ -186,7 +186,7 @@ fn quorums_violate_no_invariant() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn quorum_gives_the_same_trace_twice() {
     check_determinism(&QUORUM);
 }
@@ -198,7 +198,7 @@ fn tiered_seeds_violate_no_invariant() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn tiering_gives_the_same_trace_twice() {
     check_determinism(&TIER);
 }

@@ -78,7 +78,7 @@ fn forbid_fencing_except(story: &Story, victim: i32) -> Rc<()> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_node_recovers_after_the_names_of_two_others_have_led_to_each_other() {
     for (third, one, other) in [(1, 2, 3), (2, 3, 1), (3, 1, 2)] {
         tell(async move |story| {

@@ -339,7 +339,7 @@ fn with_enough_room_a_plan_reaches_its_goals() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_plan_for_100_brokers_and_100_000_partitions_takes_bounded_work() {
     for topics in [1, 1000, 100_000] {
         let random = &mut Rng::with_seed(1);

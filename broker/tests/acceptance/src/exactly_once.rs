@@ -43,7 +43,7 @@ pub struct Arguments {
     #[arg(long)]
     quick: bool,
     /// Parts to run
-    #[arg(long, value_delimiter = ',', default_value = "streams,connect,transfer,rebalance")]
+    #[arg(long, value_delimiter = ',', default_values = PARTS.map(|(name, _)| name))]
     parts: Vec<String>,
     /// The broker to test; rebalance times are always measured for Apache Kafka as well
     #[arg(long, value_enum, default_value_t = ServerName::Ringlog)]

@@ -30,11 +30,11 @@ use crate::promises::Promises;
 /// The options of `cargo acceptance hostile`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Run for about a minute in total, and do not enforce latency or throughput limits
+    /// Use small sizes, and do not enforce the limits that need a quiet machine
     #[arg(long)]
     quick: bool,
-    /// Parts to run. The parts logins, throttled and handshakes run only if they are named
-    #[arg(long, value_delimiter = ',', default_value = "malformed,idle,fairness,overload,slow")]
+    /// Parts to run
+    #[arg(long, value_delimiter = ',', default_values = PARTS.map(|(name, _)| name))]
     parts: Vec<String>,
     /// Malformed frames for each API [default: 1,000,000; quick: 3,000]
     #[arg(long)]

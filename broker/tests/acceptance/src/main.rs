@@ -160,3 +160,42 @@ fn main() -> ExitCode {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, CommandFactory};
+
+    use super::Arguments;
+
+    const NIGHTLY: &str = include_str!("../../../../.ci/nightly");
+    /// These commands check nothing, and run until they are interrupted.
+    const TOOLS: [&str; 2] = ["acceptance record", "acceptance cluster up"];
+
+    /// Checks the suite that `words` start, or each suite below it.
+    fn assert_runs_nightly(words: &str, command: &Command) {
+        for inner in command.get_subcommands() {
+            assert_runs_nightly(&format!("{words} {}", inner.get_name()), inner);
+        }
+        if command.has_subcommands() || TOOLS.contains(&words) {
+            return;
+        }
+        let runs_in_full = |line: &str| {
+            let is_left_out = ["#", "--parts", "--quick"].iter().any(|it| line.contains(it));
+            !is_left_out && format!("{line} ").contains(&format!("{words} "))
+        };
+        assert!(NIGHTLY.lines().any(runs_in_full), ".ci/nightly does not run `{words}` in full");
+        if let Some(parts) = command.get_arguments().find(|it| it.get_id() == "parts")
+            && let [default] = parts.get_default_values()
+        {
+            let count = default.to_string_lossy().split(',').count();
+            assert_eq!(count, parts.get_possible_values().len(), "`{words}` leaves out a part");
+        }
+    }
+
+    #[test]
+    fn every_suite_runs_nightly_with_all_its_parts() {
+        let mut command = Arguments::command().disable_help_subcommand(true);
+        command.build();
+        assert_runs_nightly("acceptance", &command);
+    }
+}

@@ -10,7 +10,7 @@ use crate::stories::handover::FAULTS;
 use crate::stories::seconds;
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn writes_go_on_within_ten_seconds_when_a_node_cannot_write() {
     for (strike, reason) in FAULTS {
         for is_active in [false, true] {

@@ -144,7 +144,7 @@ impl Story {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_cluster_survives_the_loss_of_the_rack_with_its_active_controller() {
     let brokers = std::env::var("RINGLOG_BROKERS").map_or(6, |it| it.parse().expect("a number"));
     tell(Setup { brokers, ..Setup::DEFAULT }, brokers, async move |story| {
@@ -188,7 +188,7 @@ fn a_cluster_survives_the_loss_of_the_rack_with_its_active_controller() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn three_new_brokers_get_their_share_although_the_controller_dies() {
     let settings = &["ringlog.auto.balance.bytes.per.second=1000000"];
     for has_moves_begun in [false, true] {

@@ -71,7 +71,7 @@ impl Story {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_voter_from_before_the_growth_is_refused_and_disturbs_nobody() {
     for runs_alone in [1, 0, 3] {
         tell(Duration::ZERO, async move |story| {

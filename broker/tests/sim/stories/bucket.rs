@@ -287,7 +287,7 @@ fn an_idle_leader_reports_vanished_objects_and_keeps_its_copy_of_their_records()
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn all_replicas_keep_a_segment_with_a_vanished_object_through_restarts_and_failed_listings() {
     for object in ["0.log", "index"] {
         tell(THREE, async move |story| {
@@ -320,7 +320,7 @@ fn all_replicas_keep_a_segment_with_a_vanished_object_through_restarts_and_faile
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn writes_go_on_while_the_bucket_is_away_for_hours() {
     // The task interval is the default here. Rare heartbeats make the hours cheaper to simulate.
     const SETTINGS: &[&str] = &[BROKER_SETTINGS[0], "broker.heartbeat.interval.ms=2000"];

@@ -38,7 +38,7 @@ fn count_objects(story: &Story, all: &[Keys]) -> usize {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn long_deletions_in_many_partitions_do_not_hold_up_an_upload() {
     tell(ONE, async |story| {
         let all = create_wide(&story, 40).await;
@@ -61,7 +61,7 @@ fn long_deletions_in_many_partitions_do_not_hold_up_an_upload() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn the_disk_is_freed_while_hundreds_of_deletions_wait() {
     tell(ONE, async |story| {
         let all = create_wide(&story, 400).await;
@@ -84,7 +84,7 @@ fn the_disk_is_freed_while_hundreds_of_deletions_wait() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn after_a_crash_no_leader_skips_its_comparison_with_a_bucket_that_answers() {
     tell(ONE, async |story| {
         let indexes = Vec::from_iter(0..400);

@@ -71,7 +71,7 @@ async fn aborted(story: &Story) -> Vec<i64> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_consumer_gets_the_records_of_a_missing_or_empty_segment() {
     for damage in [remove_log, empty_log, remove_all_files, cut_within_batch, remove_first_segment]
     {

@@ -26,7 +26,7 @@ async fn create(story: &Story, topic: &str, replicas: &[i32]) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_broker_that_cannot_write_leaves_once_and_returns_by_itself() {
     for (strike, reason) in FAULTS {
         tell(Setup::DEFAULT, async move |story| {
@@ -58,7 +58,7 @@ fn a_broker_that_cannot_write_leaves_once_and_returns_by_itself() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn nothing_moves_when_no_broker_can_write() {
     for (strike, reason) in FAULTS {
         tell(Setup::DEFAULT, async move |story| {

@@ -149,7 +149,7 @@ fn a_fenced_broker_says_so() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn many_changes_make_few_lines() {
     tell_with_log(Setup { brokers: 2, ..Setup::DEFAULT }, async |story, log| {
         story.create_topic("wide", 200, &[1, 2], &[]).await;

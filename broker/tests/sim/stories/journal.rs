@@ -48,7 +48,7 @@ async fn start_and_consume(story: &Story) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_crash_at_any_step_of_the_replay_loses_nothing() {
     for (durability, crash) in [("written", Crash::Kill), ("synced", Crash::PowerLoss)] {
         tell(ALONE, async move |story| {

@@ -74,7 +74,7 @@ fn overlapping_writes_take_one_round_trip_each() {
 
 /// Such a follower's confirmations are always behind the leader's log.
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_distant_follower_stays_in_sync_under_a_steady_load() {
     let settings = &["replica.lag.time.max.ms=2000"];
     tell(Setup { round_trip: Duration::from_millis(80), settings, ..PAIR }, async |story| {

@@ -99,7 +99,7 @@ fn leaders_and_followers_move_while_records_arrive() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_crash_at_any_step_of_a_move_leaves_one_complete_copy() {
     for (durability, crash) in [("written", Crash::Kill), ("synced", Crash::PowerLoss)] {
         tell(ALONE, async move |story| {

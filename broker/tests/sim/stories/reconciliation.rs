@@ -95,7 +95,7 @@ fn an_unclean_leader_ends_an_open_transaction_as_the_bucket_says() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_producer() {
     // Ringlog's controller would otherwise wait for broker 1 after each crash of broker 2.
     let controller_settings = &["unclean.leader.election.enable=true"];

@@ -36,7 +36,7 @@ async fn ready_topic(story: &Story, name: &str, partitions: i32) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_large_new_topic_does_not_stall_other_topics_across_80_ms() {
     tell(DISTANT, async |story| {
         ready_topic(&story, "orders", 1).await;
@@ -55,7 +55,7 @@ fn a_large_new_topic_does_not_stall_other_topics_across_80_ms() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_busy_leader_is_followed_while_topics_keep_coming() {
     tell(Setup::DEFAULT, async |story| {
         ready_topic(&story, "orders", 1).await;
@@ -110,7 +110,7 @@ fn a_follower_whose_disk_fails_leaves_the_isr_within_seconds() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_follower_whose_disk_is_nearly_full_leaves_the_isr_within_seconds() {
     tell(Setup::DEFAULT, async |story| {
         ready_topic(&story, "orders", 1).await;
@@ -154,7 +154,7 @@ fn an_eligible_replica_leads_when_its_disk_works_again() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn a_leaders_work_is_proportional_to_the_partitions_of_a_request() {
     const PARTITIONS: i32 = 900;
     const READS: &str = "ringlog_replication_partition_reads_total";
@@ -172,7 +172,7 @@ fn a_leaders_work_is_proportional_to_the_partitions_of_a_request() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn truncating_many_logs_takes_few_flushes_and_little_time() {
     const PARTITIONS: i32 = 500;
     tell(Setup::DEFAULT, async |story| {

@@ -129,7 +129,7 @@ fn the_first_call_creates_the_state_topic() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow"]
 fn the_calls_of_many_groups_follow_a_share_coordinator_that_moves() {
     tell(Setup::DEFAULT, async |story| {
         prepare(&story, &[2, 3, 1]).await;
