@@ -14,7 +14,7 @@ use crate::common::records::{batch, batch_at};
 use crate::common::tls::Authority;
 use crate::common::{Broker, Client, Options, free_ports};
 use crate::configs::BROKER;
-use crate::transactional_log::{End, produce, transactional};
+use crate::transactional_log::{End, Producer, produce, transactional};
 
 fn start(set: &[&'static str]) -> (Broker, Cli) {
     let set = [set, &["offsets.topic.num.partitions=2", "transaction.state.log.num.partitions=2"]];
@@ -116,12 +116,14 @@ fn uncommitted_messages_are_marked_and_a_hanging_transaction_is_aborted() {
     let (broker, cli) = start(&["transaction.partition.verification.enable=false"]);
     let mut client = broker.client();
     let topic = client.create("t", 1);
-    for (producer, end) in [(7, End::abort as fn(_) -> _), (8, End::commit)] {
-        produce(&mut client, &topic, 0, transactional((producer, 0), 0, &[b"x"])).unwrap();
-        end((producer, 0)).write(&mut client, &topic, &[0]);
+    for (id, end) in [(7, End::abort as fn(_) -> _), (8, End::commit)] {
+        let producer = Producer { id, epoch: 0 };
+        produce(&mut client, &topic, 0, transactional(producer, 0, &[b"x"])).unwrap();
+        end(producer).write(&mut client, &topic, &[0]);
     }
     // No coordinator knows this transaction.
-    produce(&mut client, &topic, 0, transactional((9, 0), 0, &[b"x"])).unwrap();
+    produce(&mut client, &topic, 0, transactional(Producer { id: 9, epoch: 0 }, 0, &[b"x"]))
+        .unwrap();
     client.append(&topic, 0, batch(&[b"x"]));
     let marks = || cli.out("consume t --print offset,transaction").replace(['\t', '\n'], " ");
     assert_eq!(marks(), "0 aborted 2 - 4 undecided 5 - ");

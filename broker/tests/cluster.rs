@@ -149,7 +149,7 @@ fn one_survivor_brings_the_cluster_back_after_the_majority_is_lost() {
     let topic = cluster.client(3).create("orders", PARTITIONS);
     cluster.write(&topic, "before");
     cluster.await_healthy(3);
-    let force = |cluster: &Cluster, words| printed(&mut cluster.command(words, 3, &[1, 2, 3])).1;
+    let force = |cluster: &Cluster, words| printed(&mut cluster.command(words, 3, &[1, 2, 3])).text;
     assert!(force(&cluster, "force-quorum --yes").contains("another broker has it locked"));
     for id in 1..=3 {
         cluster.kill(id);

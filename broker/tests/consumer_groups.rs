@@ -135,11 +135,11 @@ impl Member {
 }
 
 /// Sends heartbeats until both members have the same epoch and own `counts` partitions.
-fn settle(one: &mut Member, two: &mut Member, counts: (usize, usize)) {
+fn settle(one: &mut Member, two: &mut Member, count_each: usize) {
     eventually("everybody's part", || {
         one.send_heartbeat();
         two.send_heartbeat();
-        ((one.count(), two.count()) == counts && one.epoch == two.epoch).then_some(())
+        ([one.count(), two.count()] == [count_each; 2] && one.epoch == two.epoch).then_some(())
     });
 }
 
@@ -153,7 +153,7 @@ fn rule_75_two_members_share_a_topic_in_every_mode() {
             let mut two = Member::new(&broker, group, "two", &["t"], None);
             one.send_heartbeat();
             assert_eq!((one.epoch, one.count()), (2, 4));
-            settle(&mut one, &mut two, (2, 2));
+            settle(&mut one, &mut two, 2);
             let mut all: Vec<i32> =
                 [&one, &two].iter().flat_map(|member| member.owned[0].partitions.clone()).collect();
             all.sort_unstable();
@@ -189,7 +189,7 @@ fn rule_76_members_go_on_over_a_restart() {
         broker.client().create("t", 4);
         let mut one = Member::new(&broker, "g", "one", &["t"], None);
         let mut two = Member::new(&broker, "g", "two", &["t"], None);
-        settle(&mut one, &mut two, (2, 2));
+        settle(&mut one, &mut two, 2);
         let epoch = one.epoch;
         assert_eq!(one.commit(epoch, 7), ErrorCode::None);
         let before = one.describe();

@@ -113,7 +113,7 @@ fn a_reset_of_the_group_ends_letters_that_are_stuck() {
     let mut ann = Worker::new(&broker, "ann", &topic, 1);
     ann.take(1);
     assert_eq!(ann.acknowledge(&[(0..1, &[ACK_REJECT])]), ErrorCode::None);
-    initialize(&mut client, &topic, 1, (2, 1));
+    initialize(&mut client, &topic, 1, 2, 1);
     await_rest(&broker);
 }
 
@@ -174,7 +174,7 @@ fn letters_go_to_the_broker_that_leads_their_partition() {
     cluster.await_healthy(1);
     let cli = cluster.cli(1);
     let topic = cluster.client(1).create("jobs", 1);
-    initialize(&mut cluster.client(1), &topic, 1, (1, 0));
+    initialize(&mut cluster.client(1), &topic, 1, 1, 0);
     cluster.start_broker(2);
     let request =
         CreateTopicsRequest { topics: vec![on_broker_2("dlq.jobs")], ..Default::default() };

@@ -270,7 +270,9 @@ fn epoch_end(
     client: &mut Client,
     version: i16,
     topic: &str,
-    (index, current, epoch): (i32, i32, i32),
+    index: i32,
+    current: i32,
+    epoch: i32,
 ) -> EpochEndOffset {
     let partition = OffsetForLeaderPartition {
         partition: index,
@@ -307,7 +309,7 @@ fn rules_51_and_52_offset_for_leader_epoch() {
             for end in [0, 3] {
                 for (case, current, epoch, told) in cases(end) {
                     for version in 2..=4 {
-                        let found = epoch_end(&mut client, version, "t", (index, current, epoch));
+                        let found = epoch_end(&mut client, version, "t", index, current, epoch);
                         assert_eq!(found.partition, index);
                         let found = (found.error_code, found.leader_epoch, found.end_offset);
                         assert_eq!(found, told, "v{version}: {case}");
@@ -317,7 +319,7 @@ fn rules_51_and_52_offset_for_leader_epoch() {
             }
         }
         for (name, index) in [("t", 2), ("t", -1), ("nobody", 0)] {
-            let code = epoch_end(&mut client, 4, name, (index, -1, 0)).error_code;
+            let code = epoch_end(&mut client, 4, name, index, -1, 0).error_code;
             assert_eq!(code, ErrorCode::UnknownTopicOrPartition, "{name} {index}");
         }
     }

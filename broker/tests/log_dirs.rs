@@ -345,11 +345,7 @@ fn the_metadata_can_have_a_directory_of_its_own() {
 
 /// Makes a backup of the directory at `path` while the broker is stopped. Then lets `work` use the
 /// broker, stops it with `signal`, and restores that directory alone.
-fn with_restore(
-    broker: &mut Process,
-    (path, signal): (&str, Signal),
-    work: impl FnOnce(&mut Process),
-) {
+fn with_restore(broker: &mut Process, path: &str, signal: Signal, work: impl FnOnce(&mut Process)) {
     let backup = format!("{path}-backup");
     broker.stop(Signal::TERM);
     run("cp", ["-a", path, &backup]).unwrap();
@@ -405,7 +401,7 @@ fn restored_metadata_gives_out_no_producer_id_that_another_disk_knows() {
         let offsets = clients.iter_mut().map(|it| append_as_new_producer(it, &topic, index));
         assert_eq!(Vec::from_iter(offsets), Vec::from_iter(first..first + 4));
     };
-    with_restore(&mut broker, (&paths[0], Signal::TERM), |broker| append_four(broker, 0));
+    with_restore(&mut broker, &paths[0], Signal::TERM, |broker| append_four(broker, 0));
     broker.start_again();
     append_four(&broker, 4);
     assert_eq!(broker.lines_with("producer ids that the metadata has not given out").len(), 1);
@@ -419,7 +415,7 @@ fn a_log_that_is_ahead_of_restored_metadata_is_reported_and_takes_writes_after_r
     let mut broker = launch(&paths).start();
     let topic = broker.client().create("t", 3);
     let index = placement(&mut broker.client(), "t")[1][0];
-    with_restore(&mut broker, (&paths[0], Signal::TERM), |broker| {
+    with_restore(&mut broker, &paths[0], Signal::TERM, |broker| {
         broker.restart(Signal::TERM);
         assert_eq!(broker.lines_with(REPORT), [""; 0]);
         broker.client().append(&topic, index, batch(&[b"first"]));
@@ -440,7 +436,7 @@ fn restored_metadata_does_not_set_a_newer_log_aside() {
     let root = Dir::empty();
     let paths = three(&root);
     let (mut broker, topic) = with_one_record(&paths);
-    with_restore(&mut broker, (&paths[0], Signal::TERM), |broker| {
+    with_restore(&mut broker, &paths[0], Signal::TERM, |broker| {
         move_and_append(broker, &topic, &paths[0], &paths[2]);
     });
     let log = launch(&paths).refusal();
@@ -465,7 +461,7 @@ fn the_wrong_choice_between_two_logs_can_be_undone_after_a_crash() {
     let root = Dir::empty();
     let paths = three(&root);
     let (mut broker, topic) = with_one_record(&paths);
-    with_restore(&mut broker, (&paths[0], Signal::KILL), |broker| {
+    with_restore(&mut broker, &paths[0], Signal::KILL, |broker| {
         move_and_append(broker, &topic, &paths[0], &paths[2]);
     });
     assert!(launch(&paths).refusal().contains("it is not clear which log counts"));
@@ -490,7 +486,7 @@ fn the_outdated_log_of_a_restored_disk_is_set_aside() {
     let index = placement(&mut broker.client(), "t")[1][0];
     let name = format!("t-{index}");
     broker.client().append(&topic, index, batch(&[b"first"]));
-    with_restore(&mut broker, (&paths[1], Signal::TERM), |broker| {
+    with_restore(&mut broker, &paths[1], Signal::TERM, |broker| {
         let client = &mut broker.client();
         let asked = with_assignment(&paths, 2, || ask_to_move(client, "t", index, &paths[2]));
         assert_eq!(asked, ErrorCode::None);

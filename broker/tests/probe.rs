@@ -1,11 +1,11 @@
 //! `ringlog probe`, which is the health check of the container image.
 
-use crate::common::cli::{printed, ringlog};
+use crate::common::cli::{Printed, printed, ringlog};
 use crate::common::process::Launch;
 use crate::common::{eventually, free_ports};
 
-/// Runs the probe with this value of the broker's variable. Returns the exit code and all output.
-fn probe(http_listen: &str, arguments: &[&str]) -> (i32, String) {
+/// Runs the probe with this value of the broker's variable.
+fn probe(http_listen: &str, arguments: &[&str]) -> Printed {
     let mut command = ringlog("probe");
     command.args(arguments).env("RINGLOG_HTTP_LISTEN", http_listen);
     // A container often inherits a proxy, which cannot reach the container's loopback.
@@ -19,7 +19,7 @@ fn a_serving_broker_passes_the_probe_at_every_form_of_its_address() {
     for host in ["", "0.0.0.0", "127.0.0.1", "localhost"] {
         let address = format!("{host}:{}", broker.http().port());
         eventually("a passed probe", || {
-            let (code, text) = probe(&address, &[]);
+            let Printed { code, text } = probe(&address, &[]);
             (code == 0 && text.contains(r#""status":"ready""#)).then_some(())
         });
     }
@@ -32,8 +32,8 @@ fn a_broker_that_waits_for_its_controller_fails_the_probe() {
     let address = format!(":{}", broker.http().port());
     for (question, words) in [("ready", "is not ready"), ("health", "is not healthy")] {
         // The first moments of a start count as healthy.
-        let failed = || Some(probe(&address, &[question])).filter(|(code, _)| *code != 0);
-        let (code, text) = eventually("a failed probe", failed);
+        let failed = || Some(probe(&address, &[question])).filter(|it| it.code != 0);
+        let Printed { code, text } = eventually("a failed probe", failed);
         assert!(code == 1 && text.contains(words) && text.contains("reasons"), "{text}");
     }
 }
@@ -42,7 +42,7 @@ fn a_broker_that_waits_for_its_controller_fails_the_probe() {
 fn the_probe_fails_without_a_broker() {
     for (address, words) in [(&*free_ports(1).to_string(), "does not answer"), ("none", "is none")]
     {
-        let (code, text) = probe(address, &[]);
+        let Printed { code, text } = probe(address, &[]);
         assert!(code == 1 && text.contains(words), "{text}");
     }
 }

@@ -28,7 +28,7 @@ fn start(set: &[&'static str]) -> (Broker, Topic) {
 }
 
 /// Runs `ringlog quota` with the words of `line`. Returns its output or its error message.
-fn try_quota(broker: &Broker, line: &str) -> Result<String, String> {
+fn try_quota(broker: &Broker, line: &str) -> anyhow::Result<String> {
     Cli::of(broker).attempt(&format!("quota {line}"))
 }
 
@@ -38,8 +38,10 @@ fn quota(broker: &Broker, line: &str) -> String {
 }
 
 fn call_as<R: Message>(
-    (client, id): (&mut Client, &str),
-    (api, version): (&Api, i16),
+    client: &mut Client,
+    id: &str,
+    api: &Api,
+    version: i16,
     request: &impl Message,
 ) -> R {
     let sent = client.send_as(id, api, version, request);
@@ -49,7 +51,7 @@ fn call_as<R: Message>(
 /// Produces a batch of `bytes`, and returns the throttle time.
 fn produce(client: &mut Client, id: &str, topic: &Topic, bytes: usize) -> i32 {
     let request = produce_request(-1, topic, 0, batch_of_size(bytes));
-    let response: ProduceResponse = call_as((client, id), (&api::produce::API, 10), &request);
+    let response: ProduceResponse = call_as(client, id, &api::produce::API, 10, &request);
     assert_eq!(response.errors(), []);
     response.throttle_time_ms
 }
@@ -138,7 +140,7 @@ fn rule_50_a_throttled_fetch_is_empty_and_keeps_its_session() {
         quota(&broker, &format!("set --client {id} consumer_byte_rate=1"));
         let again = |_| -> FetchResponse {
             let request = fetch_request(&topic, &[(0, 0)]);
-            call_as((&mut broker.client(), id), (&api::fetch::API, 12), &request)
+            call_as(&mut broker.client(), id, &api::fetch::API, 12, &request)
         };
         let [_, second] = [0, 1].map(again);
         assert!(second.throttle_time_ms > HOUR_MS && second.responses.is_empty(), "{id}");
@@ -260,7 +262,7 @@ fn quotas_are_looked_after_from_the_command_line() {
         ("delete --user alice", "user alice has no quotas"),
         ("delete --ip 10.0.0.1 rate", "has no quota rate"),
     ] {
-        let message = try_quota(&broker, line).expect_err(line);
+        let message = try_quota(&broker, line).expect_err(line).to_string();
         assert!(message.contains(words), "{line}: {message}");
     }
 }

@@ -14,7 +14,7 @@ use ringlog_testkit::http;
 use ringlog_wire::api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
 use ringlog_wire::api::offset_fetch::{self, OffsetFetchResponse};
 
-use crate::common::cli::{Cli, printed, ringlog};
+use crate::common::cli::{Cli, Printed, printed, ringlog};
 use crate::common::client::Topic;
 use crate::common::cluster::Cluster;
 use crate::common::records::{batch_at, read};
@@ -71,13 +71,14 @@ impl Bucket {
         keys.map(|(key, _)| (key.clone(), fs::read(self.path(&key)).unwrap())).collect()
     }
 
-    fn verify(&self) -> (i32, String) {
+    fn verify(&self) -> Printed {
         printed(ringlog("log verify").arg(self.url()))
     }
 }
 
 #[track_caller]
-fn assert_told((code, text): (i32, String), expected_code: i32, expected: &[&str]) {
+fn assert_told(printed: Printed, expected_code: i32, expected: &[&str]) {
+    let Printed { code, text } = printed;
     assert!(code == expected_code && expected.iter().all(|it| text.contains(it)), "{code}: {text}");
 }
 
@@ -111,7 +112,7 @@ impl Nodes {
         self.cluster.command(words, id, &self.voters())
     }
 
-    fn restore(&self, flags: &str) -> (i32, String) {
+    fn restore(&self, flags: &str) -> Printed {
         printed(&mut self.command(&format!("restore {flags}"), self.ids[0]))
     }
 
@@ -353,7 +354,7 @@ fn verify_finds_each_damaged_or_missing_object_and_restore_keeps_what_it_cannot_
     assert_eq!(bucket.manifest(&late, 0).unwrap().metadata_offset, i64::MAX);
     let new = new.start();
     let (code, out, _) = new.cli().run("topic describe --unhealthy --topic orders", b"");
-    assert_told((code, out), 1, &["offline", "/health and the log of broker 1"]);
+    assert_told(Printed { code, text: out }, 1, &["offline", "/health and the log of broker 1"]);
 }
 
 #[test]
@@ -373,7 +374,7 @@ fn a_lost_folder_and_the_segments_beyond_an_old_manifest_are_named() {
     bucket.await_backups("orders", 1, 1);
     drop(old);
     let new = Nodes::new(&bucket, &[1]);
-    let plan = new.restore("").1;
+    let plan = new.restore("").text;
     assert!(!plan.contains("DELETES") && !plan.contains("nothing in the bucket"), "{plan}");
 
     let beyond = format!("{}{}/", folder(0), bucket.manifest(&orders, 0).unwrap().recent[1].name);

@@ -25,7 +25,7 @@ use crate::common::client::{Client, Topic};
 use crate::common::exposition::scrape_fresh;
 use crate::common::records::{self, batch_at};
 use crate::common::{Broker, LONG_MS, Options, eventually, now_ms};
-use crate::transactional_log::{End, produce, transactional};
+use crate::transactional_log::{End, Producer, produce, transactional};
 
 pub const GROUP: &str = "workers";
 /// The resource type of a group's settings.
@@ -35,7 +35,7 @@ const GROUP_RESOURCE: i8 = 32;
 pub type Job = (i32, i64, i16);
 
 /// Sets the start offset of the group in these partitions. -1 leaves it to the first fetch.
-pub fn initialize(client: &mut Client, topic: &Topic, partitions: i32, (epoch, start): (i32, i64)) {
+pub fn initialize(client: &mut Client, topic: &Topic, partitions: i32, epoch: i32, start: i64) {
     let partitions = (0..partitions).map(|partition| initialize::PartitionData {
         partition,
         state_epoch: epoch,
@@ -179,7 +179,7 @@ pub fn start(partitions: i32, settings: &[&str]) -> (Broker, Client, Topic) {
     let mut client = broker.client();
     let topic = client.create("jobs", partitions);
     crate::configs::set(&mut client, GROUP_RESOURCE, GROUP, settings);
-    initialize(&mut client, &topic, partitions, (1, 0));
+    initialize(&mut client, &topic, partitions, 1, 0);
     (broker, client, topic)
 }
 
@@ -312,12 +312,14 @@ fn only_so_many_records_are_in_flight_and_a_batch_is_finished() {
 fn aborted_deleted_and_old_records_are_skipped_also_on_the_disk() {
     let (broker, mut client, topic) = start(1, &["share.isolation.level=read_committed"]);
     client.append(&topic, 0, batch(3));
-    for (producer, end) in [(7, End::abort as fn(_) -> _), (8, End::commit)] {
-        produce(&mut client, &topic, 0, transactional((producer, 0), 0, &[b"a", b"b"])).unwrap();
-        end((producer, 0)).write(&mut client, &topic, &[0]);
+    for (id, end) in [(7, End::abort as fn(_) -> _), (8, End::commit)] {
+        let producer = Producer { id, epoch: 0 };
+        produce(&mut client, &topic, 0, transactional(producer, 0, &[b"a", b"b"])).unwrap();
+        end(producer).write(&mut client, &topic, &[0]);
     }
     client.append(&topic, 0, batch(1));
-    produce(&mut client, &topic, 0, transactional((9, 0), 0, &[b"open"])).unwrap();
+    produce(&mut client, &topic, 0, transactional(Producer { id: 9, epoch: 0 }, 0, &[b"open"]))
+        .unwrap();
     crate::deleting::delete(&mut client, &topic, 0, 2);
 
     let broker = broker.restart();
@@ -348,12 +350,12 @@ fn a_new_session_finds_a_reset_offset_and_a_new_group_keeps_its_first() {
     let mut ann = Worker::new(&broker, "ann", &topic, 1);
     ann.take(3);
     assert_eq!(ann.acknowledge(&[(0..3, &[ACK_ACCEPT])]), None);
-    initialize(&mut client, &topic, 1, (2, 1));
+    initialize(&mut client, &topic, 1, 2, 1);
     let mut bob = Worker::new(&broker, "bob", &topic, 1);
     assert_eq!(bob.take(2), delivery(1, 1..3));
 
     // The reset fences the locks that exist, and leaves the start to `share.auto.offset.reset`.
-    initialize(&mut client, &topic, 1, (3, -1));
+    initialize(&mut client, &topic, 1, 3, -1);
     assert_eq!(bob.acknowledge(&[(1..3, &[ACK_ACCEPT])]), NotLeaderOrFollower);
     let first = eventually("a record after the latest offset", || {
         client.append(&topic, 0, batch(1));
@@ -370,7 +372,7 @@ fn a_client_that_fills_the_memory_for_sessions_is_refused_and_others_are_served(
     let broker = Broker::start_with(Options { memory: "32M", set, ..Options::default() });
     let mut client = broker.client();
     let topic = client.create("jobs", 1);
-    initialize(&mut client, &topic, 1, (1, 0));
+    initialize(&mut client, &topic, 1, 1, 0);
     client.append(&topic, 0, batch(1));
     let unknown = Topic { id: ringlog_wire::Uuid([7; 16]), ..topic.clone() };
     let mut members = 0..;

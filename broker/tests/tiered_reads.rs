@@ -25,7 +25,7 @@ use crate::common::client::{Client, Topic, fetch_request};
 use crate::common::exposition::{get, scrape_fresh};
 use crate::common::records::{self, batch_at, compressed};
 use crate::common::{Broker, Dir, LONG_MS, Options, eventually, now_ms};
-use crate::transactional_log::{End, produce, transactional, visible};
+use crate::transactional_log::{End, Producer, produce, transactional, visible};
 
 /// The size of a record's value. A segment has 10 batches of two such records.
 const VALUE_BYTES: usize = 50_000;
@@ -273,11 +273,15 @@ fn read_committed_hides_a_transaction_whose_marker_is_still_local() {
     let mut client = broker.client();
     let topic = create(&mut client, 1, &[]);
     for offset in 0..24 {
-        let records = transactional((offset % 2, 0), offset as i32 / 2, &[&value(offset)]);
+        let records = transactional(
+            Producer { id: offset % 2, epoch: 0 },
+            offset as i32 / 2,
+            &[&value(offset)],
+        );
         assert_eq!(produce(&mut client, &topic, 0, records), Ok(offset));
     }
-    End::abort((0, 0)).write(&mut client, &topic, &[0]);
-    End::commit((1, 0)).write(&mut client, &topic, &[0]);
+    End::abort(Producer { id: 0, epoch: 0 }).write(&mut client, &topic, &[0]);
+    End::commit(Producer { id: 1, epoch: 0 }).write(&mut client, &topic, &[0]);
     await_offset(&mut client, &topic, 0, EARLIEST_LOCAL, 20);
 
     let mut request = FetchRequest { isolation_level: 1, ..waiting(&topic, &[(0, 0)]) };
@@ -430,7 +434,7 @@ fn a_share_group_starts_at_a_time_in_the_bucket_and_reads_across_the_seam() {
     fill(&mut client, &topic, 0, now_ms(), 40);
     await_offset(&mut client, &topic, 0, EARLIEST_LOCAL, 40);
     crate::configs::set(&mut client, 32, "workers", &["share.auto.offset.reset=by_duration:PT1H"]);
-    crate::share_fetching::initialize(&mut client, &topic, 1, (1, -1));
+    crate::share_fetching::initialize(&mut client, &topic, 1, 1, -1);
     let jobs = crate::share_fetching::Worker::new(&broker, "ann", &topic, 1).take(40);
     assert_eq!(jobs, Vec::from_iter((4..44).map(|offset| (0, offset, 1))));
 }

@@ -37,10 +37,17 @@ fn brokers() -> Vec<Broker> {
     options.into_iter().map(Broker::start_with).collect()
 }
 
-pub fn transactional(producer: (i64, i16), sequence: i32, values: &[&[u8]]) -> Vec<u8> {
+/// The producer that a batch or a marker names.
+#[derive(Clone, Copy, Debug)]
+pub struct Producer {
+    pub id: i64,
+    pub epoch: i16,
+}
+
+pub fn transactional(producer: Producer, sequence: i32, values: &[&[u8]]) -> Vec<u8> {
     let options = BatchOptions {
-        producer_id: producer.0,
-        producer_epoch: producer.1,
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
         base_sequence: sequence,
         transactional: true,
         ..BatchOptions::default()
@@ -75,18 +82,18 @@ pub fn produce(
 /// The fields of a transaction marker, as a coordinator sends them.
 #[derive(Clone, Copy)]
 pub struct End {
-    producer: (i64, i16),
+    producer: Producer,
     committed: bool,
     coordinator_epoch: i32,
     version: i8,
 }
 
 impl End {
-    pub fn abort(producer: (i64, i16)) -> End {
+    pub fn abort(producer: Producer) -> End {
         End { producer, committed: false, coordinator_epoch: 0, version: 1 }
     }
 
-    pub fn commit(producer: (i64, i16)) -> End {
+    pub fn commit(producer: Producer) -> End {
         End { committed: true, ..End::abort(producer) }
     }
 
@@ -99,8 +106,8 @@ impl End {
     fn marker(self, topic: &Topic, indexes: &[i32]) -> WritableTxnMarker {
         let name = topic.name.clone();
         WritableTxnMarker {
-            producer_id: self.producer.0,
-            producer_epoch: self.producer.1,
+            producer_id: self.producer.id,
+            producer_epoch: self.producer.epoch,
             transaction_result: self.committed,
             topics: vec![WritableTxnMarkerTopic { name, partition_indexes: indexes.to_vec() }],
             coordinator_epoch: self.coordinator_epoch,
@@ -184,8 +191,8 @@ fn producers(client: &mut Client, topic: &Topic, index: i32) -> Vec<ProducerStat
     response.topics.remove(0).partitions.remove(0).active_producers
 }
 
-const A: (i64, i16) = (1001, 0);
-const B: (i64, i16) = (1002, 3);
+const A: Producer = Producer { id: 1001, epoch: 0 };
+const B: Producer = Producer { id: 1002, epoch: 3 };
 
 #[test]
 fn rule_38_and_39_readers_of_committed_records_see_what_is_decided() {
@@ -214,7 +221,7 @@ fn rule_38_and_39_readers_of_committed_records_see_what_is_decided() {
             assert_eq!(values(&all), [&b"plain"[..], b"b0"]);
             let list = all.aborted_transactions.unwrap();
             let list: Vec<_> = list.iter().map(|txn| (txn.producer_id, txn.first_offset)).collect();
-            assert_eq!(list, [(A.0, 0)]);
+            assert_eq!(list, [(A.id, 0)]);
             // A fetch that starts at A's abort marker still lists A's transaction as aborted.
             let rest = read_committed(&mut client, &topic, index, 6);
             assert_eq!(rest.aborted_transactions.as_ref().unwrap().len(), 1);
@@ -303,7 +310,7 @@ fn rule_49_a_session_of_committed_records_is_woken_by_the_marker() {
             let told: Vec<_> = told.filter(|it| !it.records.as_ref().unwrap().is_empty()).collect();
             let [data] = told[..] else { panic!("one partition has moved: {response:?}") };
             assert_eq!((data.partition_index, values(data).len()), (index, 0));
-            assert_eq!(data.aborted_transactions.as_ref().unwrap()[0].producer_id, A.0);
+            assert_eq!(data.aborted_transactions.as_ref().unwrap()[0].producer_id, A.id);
             let behind = request(fetch_request(&topic, &[(index, 2)]), 0);
             let _: FetchResponse = reader.call(&fetch::API, 12, &behind);
         }
@@ -316,11 +323,11 @@ fn rule_35_and_36_what_does_not_fit_is_refused() {
         let mut client = broker.client();
         let topic = client.create("t", 2);
         let index = 1;
-        let old = (B.0, B.1 - 1);
+        let old = Producer { epoch: B.epoch - 1, ..B };
         produce(&mut client, &topic, index, transactional(B, 0, &[b"v"])).unwrap();
         let options = BatchOptions {
-            producer_id: B.0,
-            producer_epoch: B.1,
+            producer_id: B.id,
+            producer_epoch: B.epoch,
             base_sequence: 1,
             ..BatchOptions::default()
         };
@@ -334,7 +341,7 @@ fn rule_35_and_36_what_does_not_fit_is_refused() {
         assert_eq!(write(End::abort(old)), ErrorCode::InvalidProducerEpoch);
         let second = End { version: 2, ..End::commit(B) };
         assert_eq!(write(second), ErrorCode::InvalidProducerEpoch, "version 2 bumps the epoch");
-        let next = (B.0, B.1 + 1);
+        let next = Producer { epoch: B.epoch + 1, ..B };
         let second = End { producer: next, coordinator_epoch: 5, ..second };
         assert_eq!(write(second), ErrorCode::None);
         assert_eq!(write(second), ErrorCode::None, "the same marker again");
@@ -350,7 +357,7 @@ fn rule_35_and_36_what_does_not_fit_is_refused() {
         let both = End::abort(A).write(&mut client, &topic, &[0, 1, 2]);
         let missing = ErrorCode::UnknownTopicOrPartition;
         assert_eq!(both, [ErrorCode::None, ErrorCode::None, missing]);
-        let negative = End::abort((-1, 0)).write(&mut client, &topic, &[0]);
+        let negative = End::abort(Producer { id: -1, epoch: 0 }).write(&mut client, &topic, &[0]);
         assert_eq!(negative, [ErrorCode::InvalidRecord]);
     }
 }
@@ -375,7 +382,7 @@ fn one_request_ends_transactions_of_many_partitions() {
     let request = WriteTxnMarkersRequest { markers };
     let response: WriteTxnMarkersResponse = client.call(&write_txn_markers::API, 1, &request);
     assert_eq!(codes(&response), vec![ErrorCode::None; 24]);
-    assert_eq!(response.markers.iter().map(|it| it.producer_id).collect::<Vec<_>>(), [A.0, B.0]);
+    assert_eq!(response.markers.iter().map(|it| it.producer_id).collect::<Vec<_>>(), [A.id, B.id]);
     for index in all {
         let data = read_committed(&mut client, &topic, index, 0);
         assert_eq!((marks(&data), visible(&data)), ((4, 4), vec![(1, b"v".to_vec())]));
@@ -453,13 +460,14 @@ fn rule_43_producers_are_described_with_their_transactions() {
             let ids = (state.producer_id, state.producer_epoch, state.coordinator_epoch);
             (ids, state.last_sequence, state.current_txn_start_offset)
         };
-        assert_eq!(state(&mut client), ((A.0, 0, -1), 1, 1));
+        assert_eq!(state(&mut client), ((A.id, 0, -1), 1, 1));
         let end = End { coordinator_epoch: 7, ..End::abort(A) };
         end.write(&mut client, &topic, &[1]);
-        assert_eq!(state(&mut client), ((A.0, 0, 7), 1, -1));
-        let end = End { producer: (A.0, 1), coordinator_epoch: 8, version: 2, ..end };
+        assert_eq!(state(&mut client), ((A.id, 0, 7), 1, -1));
+        let end =
+            End { producer: Producer { epoch: 1, ..A }, coordinator_epoch: 8, version: 2, ..end };
         end.write(&mut client, &topic, &[1]);
-        assert_eq!(state(&mut client), ((A.0, 1, 8), -1, -1), "a new epoch has no sequence");
+        assert_eq!(state(&mut client), ((A.id, 1, 8), -1, -1), "a new epoch has no sequence");
     }
 }
 
@@ -540,7 +548,7 @@ fn a_broken_index_is_rebuilt_from_the_log() {
 
 #[test]
 fn rule_55_an_open_transaction_hides_the_largest_timestamp_behind_it() {
-    const PRODUCER: (i64, i16) = (7, 0);
+    const PRODUCER: Producer = Producer { id: 7, epoch: 0 };
     let broker = Broker::start_with(unverified(1));
     let mut client = broker.client();
     let topic = client.create("t", 2);
@@ -574,8 +582,9 @@ fn markers_that_take_several_turns_keep_their_order() {
         let mut client = broker.client();
         let topic = client.create("t", 3);
         // A marker that overtook another would have it refused for its lower epoch.
-        let epochs = (0..2500).map(|epoch| End::abort((7, epoch)));
-        let stale = [End::abort((8, 1)), End::abort((8, 0))];
+        let epochs = (0..2500).map(|epoch| End::abort(Producer { id: 7, epoch }));
+        let stale =
+            [End::abort(Producer { id: 8, epoch: 1 }), End::abort(Producer { id: 8, epoch: 0 })];
         let markers = epochs.chain(stale).map(|end| end.marker(&topic, &[0, 1, 2])).collect();
         let response = client.call(&write_txn_markers::API, 2, &WriteTxnMarkersRequest { markers });
         let expected = [[ErrorCode::None; 3], [ErrorCode::InvalidProducerEpoch; 3]];

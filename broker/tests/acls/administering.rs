@@ -15,7 +15,7 @@ use crate::common::process::Launch;
 use crate::common::{Broker, Client, eventually};
 
 fn reader_of(name: &str) -> AclCreation {
-    acl(GUEST, ALLOW, (Read, Resource::topic(name)))
+    acl(GUEST, ALLOW, Read, Resource::topic(name))
 }
 
 fn errors_of(admin: &mut Client, creations: Vec<AclCreation>) -> Vec<ErrorCode> {
@@ -102,7 +102,7 @@ fn refusals_are_counted_and_logged_at_a_limited_rate_without_control_characters(
 }
 
 /// Runs `ringlog acl`. Returns the rows that it prints, or its error.
-fn run(broker: &Broker, words: &str) -> Result<Vec<String>, String> {
+fn run(broker: &Broker, words: &str) -> anyhow::Result<Vec<String>> {
     let table = Cli::of(broker).attempt(&format!("acl {words}"))?;
     Ok(table.lines().skip(1).map(|row| Vec::from_iter(row.split_whitespace()).join(" ")).collect())
 }
@@ -139,10 +139,11 @@ fn acls_are_looked_after_from_the_command_line() {
         ("add --deny-principal User:p --operation Read --topic t --host a.example", "IP address"),
         ("delete --operation Read", "name a resource or a principal"),
     ] {
-        let error = run(&broker, words).unwrap_err();
+        let error = run(&broker, words).unwrap_err().to_string();
         assert!(error.contains(advice), "{words}: {error}");
     }
-    assert!(run(&Broker::start(), "list").unwrap_err().contains("authorizer.class.name"));
+    let error = run(&Broker::start(), "list").unwrap_err();
+    assert!(error.to_string().contains("authorizer.class.name"));
 }
 
 #[test]

@@ -696,7 +696,7 @@ fn security() -> Vec<Case> {
                 operation: 1, permission_type: 1,
             }),
         case!(create_acls CreateAclsResponse "" [(Alter, CLUSTER)] |_| CreateAclsRequest {
-            creations: vec![super::acl(super::GUEST, 3, (Read, group("group-u")))],
+            creations: vec![super::acl(super::GUEST, 3, Read, group("group-u"))],
         }),
         case!(delete_acls DeleteAclsResponse "" [(Alter, CLUSTER)] |_| DeleteAclsRequest {
             filters: vec![DeleteAclsFilter { resource_type_filter: 3, ..of_guest() }],

@@ -395,7 +395,7 @@ fn a_controller_judges_the_sender_of_an_envelope_and_then_the_client_in_it() {
     use api::list_partition_reassignments::{self as inner, ListPartitionReassignmentsResponse};
     let broker = start();
     let controller = broker.options.controller.unwrap();
-    let mut for_alice = acl(GUEST, ALLOW, (Describe, Resource::CLUSTER));
+    let mut for_alice = acl(GUEST, ALLOW, Describe, Resource::CLUSTER);
     for_alice.principal = "User:alice".into();
     create(&mut broker.client(), vec![for_alice]);
     let errors = |mut sender: Client, request: &EnvelopeRequest| {

@@ -69,7 +69,8 @@ fn clients(number: usize, case: &Case) -> Vec<(String, Ipv4Addr, Vec<AclCreation
     clients.push(("the needed rights".to_string(), allowed));
     let placed = clients.into_iter().zip(1..).map(|((name, rights), last)| {
         let host = Ipv4Addr::new(127, 1, u8::try_from(number).expect("few cases"), last);
-        (name, host, rights.into_iter().map(|(how, need)| acl(host, how, need)).collect())
+        let acls = rights.into_iter().map(|(how, (operation, of))| acl(host, how, operation, of));
+        (name, host, acls.collect())
     });
     placed.collect()
 }
@@ -91,7 +92,7 @@ fn transcript(addresses: [SocketAddr; 2]) -> Vec<String> {
     let mut scene = Scene::build(&mut admin);
     let all = cases.iter().enumerate().flat_map(|(number, case)| clients(number, case));
     let mut creations: Vec<_> = all.flat_map(|(.., acls)| acls).collect();
-    creations.push(acl(super::GUEST, ALLOW, (Describe, Resource::topic(SECRETS[0]))));
+    creations.push(acl(super::GUEST, ALLOW, Describe, Resource::topic(SECRETS[0])));
     create(&mut admin, creations);
     let mut probe = connect(super::GUEST, addresses[0]);
     eventually("the ACLs apply", || {

@@ -66,14 +66,10 @@ fn close_to_others(admin: &mut Client) {
         ResourceKind::Cluster => Resource::CLUSTER,
         _ => Resource { kind, name: "*" },
     });
-    create(admin, all.map(|it| acl(Ipv4Addr::LOCALHOST, ALLOW, (Operation::All, it))).into());
+    create(admin, all.map(|it| acl(Ipv4Addr::LOCALHOST, ALLOW, Operation::All, it)).into());
 }
 
-fn acl(
-    host: Ipv4Addr,
-    permission_type: i8,
-    (operation, of): (Operation, Resource<'_>),
-) -> AclCreation {
+fn acl(host: Ipv4Addr, permission_type: i8, operation: Operation, of: Resource<'_>) -> AclCreation {
     AclCreation {
         resource_type: of.kind as i8,
         resource_name: of.name.into(),
@@ -93,7 +89,10 @@ fn create(admin: &mut Client, creations: Vec<AclCreation>) {
 
 /// Gives [`GUEST`] these rights.
 fn grant(broker: &Broker, needs: &[Need]) {
-    create(&mut broker.client(), needs.iter().map(|need| acl(GUEST, ALLOW, *need)).collect());
+    create(
+        &mut broker.client(),
+        needs.iter().map(|&(operation, of)| acl(GUEST, ALLOW, operation, of)).collect(),
+    );
 }
 
 /// A filter for all ACLs of [`GUEST`].

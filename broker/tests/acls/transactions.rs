@@ -15,7 +15,7 @@ use super::{grant, guest, start, with};
 use crate::common::client::produce_request;
 use crate::common::records::{build, idempotent};
 use crate::common::{Broker, Client, eventually, now_ms};
-use crate::transactional_log::End;
+use crate::transactional_log::{End, Producer};
 use crate::transactions::{init, settled};
 
 /// Starts a broker on which the guest may use the topic `t`, the group `g` and the id `guest`.
@@ -130,7 +130,7 @@ fn an_operator_cannot_abort_a_live_transaction_whose_id_is_hidden() {
     let topic = broker.client().create("t", 1);
     let mut owner = init(&broker, "owner");
     assert_eq!(owner.produce(&broker, 12, &topic, 0, "v0"), ErrorCode::None);
-    let abort = End::abort((owner.producer_id, owner.epoch));
+    let abort = End::abort(Producer { id: owner.producer_id, epoch: owner.epoch });
     assert_eq!(abort.write(&mut guest(&broker), &topic, &[0]), [ErrorCode::ConcurrentTransactions]);
     // Only brokers may ask the question that can fence a producer.
     let request = with!(ListTransactionsRequest { questions: vec![Default::default()] });

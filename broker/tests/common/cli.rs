@@ -26,10 +26,17 @@ pub fn outputs(command: &mut Command) -> (i32, String, String) {
     decode(&command.output().expect("it runs"))
 }
 
-/// Runs a command to its end. Returns the exit code, and stdout followed by stderr.
-pub fn printed(command: &mut Command) -> (i32, String) {
+/// How a command has ended.
+pub struct Printed {
+    pub code: i32,
+    /// Its stdout, followed by its stderr.
+    pub text: String,
+}
+
+/// Runs a command to its end.
+pub fn printed(command: &mut Command) -> Printed {
     let (code, out, err) = outputs(command);
-    (code, out + &err)
+    Printed { code, text: out + &err }
 }
 
 fn decode(output: &Output) -> (i32, String, String) {
@@ -58,9 +65,10 @@ impl Cli {
     }
 
     /// Runs a command. Returns its output, or its error message.
-    pub fn attempt(&self, words: &str) -> Result<String, String> {
+    pub fn attempt(&self, words: &str) -> anyhow::Result<String> {
         let (code, out, err) = self.run(words, b"");
-        if code == 0 { Ok(out) } else { Err(err) }
+        anyhow::ensure!(code == 0, err);
+        Ok(out)
     }
 
     /// Runs a command with this input. Returns the exit code, stdout and stderr.

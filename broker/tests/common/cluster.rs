@@ -9,7 +9,7 @@ use std::process::Command;
 use ringlog_testkit::process::{Signal, Subprocess};
 use serde_json::Value;
 
-use super::cli::{Cli, printed, ringlog};
+use super::cli::{Cli, Printed, printed, ringlog};
 use super::process::spawn;
 use super::{Client, Dir, TIMEOUT, eventually, free_ports, wait_until};
 
@@ -144,7 +144,8 @@ impl Cluster {
     /// Runs `ringlog cluster …`. Returns whether it has succeeded, and what it has printed.
     pub fn tool(&self, words: &str) -> (bool, String) {
         let all: Vec<_> = self.running.keys().map(|id| self.address(*id).to_string()).collect();
-        let (code, text) = printed(&mut Cli(all.join(",")).command(&format!("cluster {words}")));
+        let Printed { code, text } =
+            printed(&mut Cli(all.join(",")).command(&format!("cluster {words}")));
         (code == 0, text)
     }
 

@@ -123,7 +123,7 @@ impl Connection<'_> {
     fn scram(&mut self, name: &str, nonce: impl Fn(&str) -> String) -> (String, Option<Event>) {
         let bare = format!("n={name},r=client");
         let challenge = self.say(format!("n,,{bare}")).0.auth_bytes;
-        let proof = scram_proof(Hash::Sha256, "alice-secret", (&bare, &challenge), nonce);
+        let proof = scram_proof(Hash::Sha256, "alice-secret", &bare, &challenge, nonce);
         (proof.clone(), self.say(proof).1)
     }
 }
@@ -241,7 +241,7 @@ fn scram_refuses_a_password_that_was_replaced_during_the_login() {
     let bare = "n=alice,r=client";
     let challenge = connection.say(format!("n,,{bare}")).0.auth_bytes;
     connection.listener = &after;
-    let proof = scram_proof(Hash::Sha256, "alice-secret", (bare, &challenge), str::to_string);
+    let proof = scram_proof(Hash::Sha256, "alice-secret", bare, &challenge, str::to_string);
     assert!(has_failed(connection.say(proof).1));
 }
 
@@ -252,7 +252,7 @@ fn scram_treats_an_unknown_user_like_a_wrong_password() {
         let bare = format!("n={name},r=client");
         let (first, event) = connection.say(format!("n,,{bare}"));
         assert_eq!((first.error_code, event), (ErrorCode::None, None));
-        let proof = scram_proof(Hash::Sha256, "wrong", (&bare, &first.auth_bytes), str::to_string);
+        let proof = scram_proof(Hash::Sha256, "wrong", &bare, &first.auth_bytes, str::to_string);
         let (refusal, event) = connection.say(proof);
         assert!(has_failed(event));
         let challenge = String::from_utf8(first.auth_bytes).unwrap();

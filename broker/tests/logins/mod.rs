@@ -128,7 +128,8 @@ fn authenticate(client: &mut Client, bytes: &[u8]) -> SaslAuthenticateResponse {
 fn scram_proof(
     hash: Hash,
     password: &str,
-    (bare, challenge): (&str, &[u8]),
+    bare: &str,
+    challenge: &[u8],
     nonce: impl Fn(&str) -> String,
 ) -> String {
     let challenge = str::from_utf8(challenge).unwrap();
@@ -145,7 +146,8 @@ fn scram_proof(
 fn scram(
     client: &mut Client,
     hash: Hash,
-    (name, password): (&str, &str),
+    name: &str,
+    password: &str,
     extension: &str,
 ) -> SaslAuthenticateResponse {
     assert_eq!(shake_hands(client, 1, Mechanism::Scram(hash).name()).error_code, ErrorCode::None);
@@ -154,12 +156,12 @@ fn scram(
     if first.error_code != ErrorCode::None {
         return first;
     }
-    let proof = scram_proof(hash, password, (&bare, &first.auth_bytes), str::to_string);
+    let proof = scram_proof(hash, password, &bare, &first.auth_bytes, str::to_string);
     authenticate(client, proof.as_bytes())
 }
 
 fn can_log_in(mut client: Client, hash: Hash, name: &str, password: &str) -> bool {
-    scram(&mut client, hash, (name, password), "").error_code == ErrorCode::None
+    scram(&mut client, hash, name, password, "").error_code == ErrorCode::None
 }
 
 /// An identity provider with one P-256 key.

@@ -16,7 +16,7 @@ use crate::common::records::batch_of_size;
 use crate::common::{Client, Dir, eventually, free_ports};
 
 /// How to start node `id` with SASL on both listeners. The voters' ports begin at `first`.
-fn launch(dir: &Dir, id: u16, (first, count): (SocketAddr, u16)) -> Launch {
+fn launch(dir: &Dir, id: u16, first: SocketAddr, count: u16) -> Launch {
     let settings = format!("{SASL}{CONTROLLER}inter.broker.listener.name=IN");
     let file = dir.write(&format!("{id}.properties"), settings);
     let voter = |id| format!("{id}@127.0.0.1:{}", first.port() + id - 1);
@@ -39,7 +39,7 @@ fn log_in(to: SocketAddr, name: &str) -> Client {
 fn clients_that_hold_much_memory_are_closed_and_users_are_served() {
     let dir = Dir::fresh();
     let controller = free_ports(1);
-    let node = launch(&dir, 1, (controller, 1)).start();
+    let node = launch(&dir, 1, controller, 1).start();
     let unfinished = [&500_000u32.to_be_bytes()[..], &[0; 400_000]].concat();
     // The broker's budget for input is 8 MiB, and so is the controller's for clients.
     let floods = [
@@ -65,7 +65,7 @@ fn clients_that_hold_much_memory_are_closed_and_users_are_served() {
 fn a_controller_that_has_caught_up_ends_the_sessions_of_outdated_passwords() {
     let dir = Dir::fresh();
     let first = free_ports(3);
-    let start = |id| launch(&dir, id, (first, 3)).start_unready();
+    let start = |id| launch(&dir, id, first, 3).start_unready();
     let third = || {
         let address = SocketAddr::new(first.ip(), first.port() + 2);
         eventually("the controller's port", || TcpStream::connect(address).ok());
@@ -89,7 +89,7 @@ fn a_controller_that_has_caught_up_ends_the_sessions_of_outdated_passwords() {
     let _three = start(3);
     let [mut kept, mut changed] = ["kept", "changed"].map(|name| {
         let mut client = third();
-        assert_eq!(scram(&mut client, Sha256, (name, "new"), "").error_code, ErrorCode::None);
+        assert_eq!(scram(&mut client, Sha256, name, "new", "").error_code, ErrorCode::None);
         client
     });
     let _others = [1, 2].map(start);

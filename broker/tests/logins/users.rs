@@ -149,7 +149,7 @@ fn describe(client: &mut Client) -> DescribeDelegationTokenResponse {
 fn log_in(node: &Node, token: &CreateDelegationTokenResponse) -> Option<Client> {
     let mut client = node.client();
     let password = STANDARD.encode(&token.hmac);
-    let response = scram(&mut client, Sha512, (&token.token_id, &password), ",tokenauth=true");
+    let response = scram(&mut client, Sha512, &token.token_id, &password, ",tokenauth=true");
     (response.session_lifetime_ms > 0).then_some(client)
 }
 
@@ -229,7 +229,7 @@ fn the_tokens_of_others_need_rights_also_at_the_controller() {
         assert_eq!(response.errors(), []);
     };
     let mut direct = node.controller();
-    scram(&mut direct, Sha256, ("first", "first-secret"), "");
+    scram(&mut direct, Sha256, "first", "first-secret", "");
     for client in [&mut alice, &mut direct] {
         assert_eq!(create(client, "root", -1).error_code, DelegationTokenAuthorizationFailed);
     }

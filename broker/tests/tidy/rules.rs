@@ -14,13 +14,10 @@ const LAST: u32 = 78;
 fn rust_files(folder: &Path, out: &mut Vec<PathBuf>) {
     let entries = std::fs::read_dir(folder).expect("a folder of this repository");
     for entry in entries.map(|entry| entry.expect("an entry").path()) {
-        match entry.is_dir() {
-            true if entry.ends_with("target") || entry.ends_with("cache") => {}
-            true => rust_files(&entry, out),
-            false if entry.extension().is_some_and(|extension| extension == "rs") => {
-                out.push(entry);
-            }
-            false => {}
+        if entry.is_dir() && !entry.ends_with("target") && !entry.ends_with("cache") {
+            rust_files(&entry, out);
+        } else if entry.extension().is_some_and(|extension| extension == "rs") {
+            out.push(entry);
         }
     }
 }

@@ -248,7 +248,7 @@ impl Disk {
             }
             _ => self.begin_change(&[DiskFault::Directory])?,
         }
-        self.volume.rename((source, old), (target, new));
+        self.volume.rename(source, old, target, new);
         Ok(())
     }
 

@@ -184,7 +184,9 @@ impl SimDisk {
 
     pub(super) fn move_file(&mut self, from: &Path, to: &Path) -> Result<(), DiskError> {
         self.node(from)?;
-        self.volume.rename(self.locate(from)?, self.locate(to)?);
+        let (source, old) = self.locate(from)?;
+        let (target, new) = self.locate(to)?;
+        self.volume.rename(source, old, target, new);
         Ok(())
     }
 

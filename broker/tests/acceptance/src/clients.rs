@@ -23,6 +23,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Instant;
 
+use anyhow::anyhow;
 use clap::ValueEnum;
 use program::{CheckResults, Line, Outcome, Program, Suite, Visit};
 use report::Results;
@@ -190,7 +191,7 @@ fn compared(
 }
 
 impl Clients<'_> {
-    fn all_combinations(&self, kinds: &[Kind]) -> Vec<Result<Shown, String>> {
+    fn all_combinations(&self, kinds: &[Kind]) -> Vec<anyhow::Result<Shown>> {
         std::thread::scope(|scope| {
             let begin = |(index, kind)| {
                 let combination = Combination { clients: self, kind, index };
@@ -198,7 +199,7 @@ impl Clients<'_> {
                     Suite::Open => combination.run(),
                     Suite::Secure => combination.run_secure(),
                 };
-                scope.spawn(move || run().map_err(|failure| failure.to_string()))
+                scope.spawn(move || run().map_err(|failure| anyhow!("{failure}")))
             };
             let begun: Vec<_> = kinds.iter().enumerate().map(begin).collect();
             begun.into_iter().map(|thread| thread.join().expect("no thread panicked")).collect()

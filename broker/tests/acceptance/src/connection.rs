@@ -171,7 +171,8 @@ impl Connection {
     pub fn end_transaction(
         &mut self,
         topic: &str,
-        (producer_id, producer_epoch): (i64, i16),
+        producer_id: i64,
+        producer_epoch: i16,
         committed: bool,
     ) -> Result<(), Failure> {
         let name = topic.into();

@@ -208,8 +208,8 @@ impl Equality {
         self.on_both(|Side { connection, .. }| {
             steps.iter().try_for_each(|step| match step {
                 Step::Batch(batch) => connection.append(topic, batch.clone()).map(drop),
-                Step::Marker { producer, committed } => {
-                    connection.end_transaction(topic, *producer, *committed)
+                Step::Marker { producer_id, epoch, committed } => {
+                    connection.end_transaction(topic, *producer_id, *epoch, *committed)
                 }
             })
         })

@@ -9,6 +9,7 @@
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::load::{Loadgen, Report};
 use ringlog_testkit::machine::Machine;
@@ -222,7 +223,7 @@ impl Soak {
             let words: Vec<&str> = words.split_whitespace().collect();
             loadgen
                 .run_checked("end-to-end", address, &words)
-                .map_err(|failure| failure.to_string())
+                .map_err(|failure| anyhow!("{failure}"))
         };
         let mut resident = Vec::new();
         let mut descriptors = self.server.task().descriptors()?;

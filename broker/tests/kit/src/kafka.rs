@@ -117,7 +117,7 @@ impl Kafka {
         cpus: &str,
         extra: &[&str],
     ) -> Result<Server, Failure> {
-        Server::start(self.plan(folder, (1, &[port]), cpus, extra)?)
+        Server::start(self.plan(folder, 1, &[port], cpus, extra)?)
     }
 
     /// Starts a cluster of nodes that are both broker and controller, one for each port. They share
@@ -132,7 +132,7 @@ impl Kafka {
         let spawn = |id: usize| {
             let folder = folder.join(format!("kafka-{id}"));
             fs::create_dir_all(&folder)?;
-            Server::spawn(self.plan(&folder, (id, ports), cpus, extra)?)
+            Server::spawn(self.plan(&folder, id, ports, cpus, extra)?)
         };
         let mut nodes = (1..=ports.len()).map(spawn).collect::<Result<Vec<_>, Failure>>()?;
         nodes.iter_mut().try_for_each(Server::await_port)?;
@@ -143,7 +143,8 @@ impl Kafka {
     fn plan<'a>(
         &self,
         folder: &Path,
-        (id, ports): (usize, &[u16]),
+        id: usize,
+        ports: &[u16],
         cpus: &'a str,
         extra: &[&str],
     ) -> Result<Plan<'a>, Failure> {

@@ -93,7 +93,7 @@ impl Consumer {
                 let asked = partitions.iter().find(|it| (it.topic_id, it.index) == key);
                 let partition = *asked.expect("only what was asked for is answered");
                 match data.error_code {
-                    ErrorCode::None => self.record(client, partition, (port, sent), data),
+                    ErrorCode::None => self.record(client, partition, port, sent, data),
                     ErrorCode::OffsetOutOfRange => out_of_range.push(partition),
                     code => tracing::debug!(?sent, ?partition, %code, "fetch"),
                 }
@@ -135,7 +135,8 @@ impl Consumer {
         &mut self,
         client: &Client,
         of: Partition,
-        (port, sent): (u16, Duration),
+        port: u16,
+        sent: Duration,
         data: &PartitionData,
     ) {
         let read = Read {

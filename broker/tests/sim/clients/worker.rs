@@ -194,7 +194,8 @@ impl Worker {
     pub async fn fetch(
         &mut self,
         client: &mut Client,
-        (port, partitions): (u16, &[Partition]),
+        port: u16,
+        partitions: &[Partition],
         types: &[Option<i8>],
         mut request: ShareFetchRequest,
     ) -> Outcome {
@@ -243,7 +244,7 @@ impl Worker {
                 if !data.acquired_records.is_empty() {
                     let asked = partitions.iter().find(|it| (it.topic_id, it.index) == key);
                     let of = *asked.expect("only the session's partitions deliver");
-                    let indexes = record(client, of, (port, sent), data);
+                    let indexes = record(client, of, port, sent, data);
                     count += indexes.len();
                     self.held.entry(port).or_default().extend(indexes);
                 }
@@ -268,7 +269,7 @@ impl Worker {
                 share_acquire_mode: random.pick(&[0, 1]),
                 ..Default::default()
             };
-            outcome = outcome.and(self.fetch(client, (port, &partitions), &types, request).await);
+            outcome = outcome.and(self.fetch(client, port, &partitions, &types, request).await);
             if client.random.percent(50) {
                 let types = [&types[..], &[Some(ACK_RENEW)]].concat();
                 let closes = client.random.percent(10);
@@ -338,7 +339,8 @@ fn confirm(client: &Client, sent: &BTreeMap<i64, (i8, usize)>, code: ErrorCode) 
 fn record(
     client: &Client,
     partition: Partition,
-    (port, sent): (u16, Duration),
+    port: u16,
+    sent: Duration,
     data: &PartitionData,
 ) -> Range<usize> {
     let mut bytes = &data.records[..];

@@ -132,7 +132,7 @@ async fn work(client: &mut Client, worker: &mut Worker) -> Outcome {
         let before = client.history().queue().deliveries.len();
         let mut outcome = worker.heartbeat(client).await;
         for (port, partitions) in worker.assignment(client).await? {
-            let fetched = worker.fetch(client, (port, &partitions), ACCEPT, request(100)).await;
+            let fetched = worker.fetch(client, port, &partitions, ACCEPT, request(100)).await;
             outcome = outcome.and(fetched);
         }
         if client.history().queue().deliveries.len() == before {
@@ -156,7 +156,7 @@ async fn long_poll(client: &mut Client, worker: &mut Worker) -> Outcome {
         let _ = produce_everywhere(&mut other).await;
     });
     let before = client.history().queue().deliveries.len();
-    let outcome = worker.fetch(client, (*port, &[of]), ACCEPT, request(3000)).await;
+    let outcome = worker.fetch(client, *port, &[of], ACCEPT, request(3000)).await;
     sim::sleep(Duration::from_secs(1)).await;
     let mut history = client.history();
     let got = history.queue().deliveries.get(before).map(|it| (it.batch, it.span.end));

@@ -99,7 +99,7 @@ fn after_a_crash_no_leader_skips_its_comparison_with_a_bucket_that_answers() {
             |index| story.bucket().audit.borrow().partitions[&(topic, index)].manifest.leader_epoch;
         for _ in 0..10 {
             sim::sleep(seconds(1)).await;
-            let codes = story.try_produce(1, (WIDE, &indexes), 1, &batch).await;
+            let codes = story.try_produce(1, WIDE, &indexes, 1, &batch).await;
             for (&index, _) in indexes.iter().zip(codes).filter(|(_, code)| code.is_none()) {
                 assert_eq!(claim(index), epoch, "partition {index} serves before its claim");
             }

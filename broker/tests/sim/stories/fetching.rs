@@ -16,7 +16,7 @@ fn the_read_cache_does_not_bring_truncated_records_back() {
             let other = story.broker(follower).machine;
             sim::partition(one.ip(), other.ip(), seconds(8));
         }
-        story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("lost"))).await;
+        story.try_produce(1, "orders", &[0], 1, &record(None, Some("lost"))).await;
         reopen_log(&story).await;
         // This disk read also caches the record behind the high watermark.
         assert_eq!(story.consume("orders", 0).await, ["first"]);
@@ -37,7 +37,7 @@ fn the_read_cache_does_not_bring_truncated_records_back() {
 async fn reopen_log(story: &Story) {
     let machine = story.broker(1).machine;
     machine.fail_disk(DiskFault::Write, 100, seconds(1) / 10);
-    let codes = story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("refused"))).await;
+    let codes = story.try_produce(1, "orders", &[0], 1, &record(None, Some("refused"))).await;
     assert!(!codes[0].is_none(), "the write fails");
     sim::sleep(seconds(3)).await;
 }

@@ -162,7 +162,7 @@ fn a_shard_beside_a_stuck_one_stops_leading_although_it_gets_no_metadata() {
             let answers = answers.clone();
             sim::spawn(async move {
                 let batch = record(None, Some("lost"));
-                let codes = story.try_produce(1, ("orders", &[attempt % 4]), 1, &batch).await;
+                let codes = story.try_produce(1, "orders", &[attempt % 4], 1, &batch).await;
                 answers.send(codes[0]).expect("the story waits");
             });
         }

@@ -164,7 +164,7 @@ fn the_replay_does_not_bring_truncated_records_back() {
             [2, 3].map(|other| sim::partition(ip(1), ip(other), seconds(span)))
         };
         isolate(3);
-        story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("lost"))).await;
+        story.try_produce(1, "orders", &[0], 1, &record(None, Some("lost"))).await;
         assert_eq!(story.stored(1, "orders-0"), ["first", "lost"]);
         story.elect("orders", 2).await;
         sim::sleep(seconds(8)).await;

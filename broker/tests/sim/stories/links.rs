@@ -80,7 +80,7 @@ fn a_distant_follower_stays_in_sync_under_a_steady_load() {
     tell(Setup { round_trip: Duration::from_millis(80), settings, ..PAIR }, async |story| {
         orders(&story, &[1, 2]).await;
         for _ in 0..1000 {
-            story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("next"))).await;
+            story.try_produce(1, "orders", &[0], 1, &record(None, Some("next"))).await;
             sim::sleep(Duration::from_millis(5)).await;
         }
         assert_eq!(story.partitions("orders")[0].partition_epoch, 0, "the ISR has not changed");
@@ -98,7 +98,7 @@ fn a_leader_does_not_reuse_the_offset_of_a_pushed_record_whose_write_failed() {
         story.broker(1).machine.fail_disk(DiskFault::Write, 100, Duration::from_millis(200));
         // A failed write stores some of its first sectors, which could hold all of a short record.
         let pushed = "x".repeat(100_000);
-        let codes = story.try_produce(1, ("orders", &[0]), 1, &record(None, Some(&pushed))).await;
+        let codes = story.try_produce(1, "orders", &[0], 1, &record(None, Some(&pushed))).await;
         assert_eq!(codes, [ErrorCode::KafkaStorageError]);
         sim::sleep(Duration::from_millis(300)).await;
         assert_eq!(story.stored(2, "orders-0"), ["first", &pushed]);
@@ -120,7 +120,7 @@ fn a_paused_follower_holds_up_no_other_and_catches_up() {
         let before = story.metric(1, PUSHED).await;
         let batch = record(None, Some(&"x".repeat(500_000)));
         for _ in 0..40 {
-            story.try_produce(1, ("orders", &[0]), 1, &batch).await;
+            story.try_produce(1, "orders", &[0], 1, &batch).await;
         }
         sim::sleep(seconds(1)).await;
         assert_eq!(story.stored(2, "orders-0").len(), 41);
@@ -141,7 +141,7 @@ fn a_topic_that_is_deleted_with_a_full_window_does_not_block_its_link() {
         story.broker(2).machine.pause(seconds(2));
         let all = Vec::from_iter(0..8);
         let batch = record(None, Some(&"x".repeat(200_000)));
-        story.try_produce(1, ("doomed", &all), 1, &batch).await;
+        story.try_produce(1, "doomed", &all, 1, &batch).await;
         story.connect(1).delete_topic(story.topic_id("doomed")).await;
         sim::sleep(seconds(4)).await;
         assert!(story.produce("orders", "afterwards").await < seconds(1));

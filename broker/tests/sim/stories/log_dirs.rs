@@ -172,7 +172,7 @@ fn a_full_disk_refuses_only_its_own_producers() {
         story.create_on("lucky", &[1], 2).await;
         story.broker(1).machine.disk(1).fill(1 << 20, seconds(30));
         sim::sleep(seconds(5)).await;
-        let codes = story.try_produce(1, ("unlucky", &[0]), 1, &record(None, Some("no"))).await;
+        let codes = story.try_produce(1, "unlucky", &[0], 1, &record(None, Some("no"))).await;
         assert_eq!(codes, [ErrorCode::KafkaStorageError]);
         assert!(story.produce("lucky", "second").await < seconds(1));
         assert_problems(&story, 1, &["/disk1", "for the producers of unlucky"]).await;
@@ -243,7 +243,7 @@ fn a_replica_is_not_created_anew_while_its_disk_is_not_mounted() {
         story.broker(1).unmount(1);
         story.start(1).await;
         story.produce("lucky", "second").await;
-        let codes = story.try_produce(1, ("unlucky", &[0]), 1, &record(None, Some("no"))).await;
+        let codes = story.try_produce(1, "unlucky", &[0], 1, &record(None, Some("no"))).await;
         assert_ne!(codes, [ErrorCode::None]);
         assert_eq!(story.directories(1, "unlucky"), []);
         assert_eq!(story.ask_to_move(1, "lucky", 1).await, ErrorCode::KafkaStorageError);

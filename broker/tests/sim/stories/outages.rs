@@ -2,6 +2,7 @@
 //! where that is safe, and otherwise a retriable error within a bounded time.
 
 use std::fmt::Debug;
+use std::time::Duration;
 
 use ringlog_client::requests;
 use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -35,18 +36,18 @@ async fn prepare(story: &Story) {
     sim::sleep(seconds(2)).await;
 }
 
-/// Sends a request in its newest version. Returns the response, which has to come within `limit`
-/// seconds.
+/// Sends a request in its newest version. Returns the response, which has to come within `limit`.
 async fn ask<R: Message + Debug>(
     story: &Story,
-    (broker, limit): (i32, u64),
+    broker: i32,
+    limit: Duration,
     api: &Api,
     request: impl Message + Debug,
 ) -> R {
     let began = sim::elapsed();
     let response = story.call(broker, api, api.max, &request).await;
     let took = sim::elapsed() - began;
-    assert!(took <= seconds(limit), "{} takes {took:?}", api.name);
+    assert!(took <= limit, "{} takes {took:?}", api.name);
     response.unwrap_or_else(|_| panic!("{} gets no response", api.name))
 }
 
@@ -61,22 +62,23 @@ async fn commit(story: &Story, group: &str, committed_offset: i64) -> ErrorCode 
     let topic_id = story.topic_id("orders");
     let topics = vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }];
     let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
-    error_of(&ask::<OffsetCommitResponse>(story, (1, 7), &API, request).await)
+    error_of(&ask::<OffsetCommitResponse>(story, 1, seconds(7), &API, request).await)
 }
 
 async fn fetch_offset(story: &Story, broker: i32, group: &str) -> Result<i64, ErrorCode> {
     use offset_fetch::*;
     let request = requests::offset_fetch(group);
-    let response: OffsetFetchResponse = ask(story, (broker, 1), &API, request).await;
+    let response: OffsetFetchResponse = ask(story, broker, seconds(1), &API, request).await;
     match error_of(&response) {
         ErrorCode::None => Ok(response.groups[0].topics[0].partitions[0].committed_offset),
         code => Err(code),
     }
 }
 
-async fn groups(story: &Story, to: (i32, u64)) -> Vec<String> {
+async fn groups(story: &Story, broker: i32, limit: Duration) -> Vec<String> {
     use list_groups::*;
-    let response: ListGroupsResponse = ask(story, to, &API, ListGroupsRequest::default()).await;
+    let response: ListGroupsResponse =
+        ask(story, broker, limit, &API, ListGroupsRequest::default()).await;
     assert_eq!(response.error_code, ErrorCode::None);
     response.groups.into_iter().map(|group| group.group_id).collect()
 }
@@ -84,25 +86,25 @@ async fn groups(story: &Story, to: (i32, u64)) -> Vec<String> {
 async fn describe_group(story: &Story, group: &str) -> ErrorCode {
     use describe_groups::*;
     let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
-    error_of(&ask::<DescribeGroupsResponse>(story, (1, 1), &API, request).await)
+    error_of(&ask::<DescribeGroupsResponse>(story, 1, seconds(1), &API, request).await)
 }
 
 async fn send_heartbeat(story: &Story, group: &str) -> ErrorCode {
     use heartbeat::*;
     let request = HeartbeatRequest { group_id: group.into(), ..Default::default() };
-    ask::<HeartbeatResponse>(story, (1, 1), &API, request).await.error_code
+    ask::<HeartbeatResponse>(story, 1, seconds(1), &API, request).await.error_code
 }
 
-async fn init_producer(story: &Story, to: (i32, u64), id: Option<&str>) -> ErrorCode {
+async fn init_producer(story: &Story, broker: i32, limit: Duration, id: Option<&str>) -> ErrorCode {
     use init_producer_id::*;
     let request = requests::init_producer_id(id, 60_000);
-    ask::<InitProducerIdResponse>(story, to, &API, request).await.error_code
+    ask::<InitProducerIdResponse>(story, broker, limit, &API, request).await.error_code
 }
 
 async fn transactions(story: &Story) -> Vec<String> {
     use list_transactions::*;
     let request = ListTransactionsRequest::default();
-    let response: ListTransactionsResponse = ask(story, (1, 1), &API, request).await;
+    let response: ListTransactionsResponse = ask(story, 1, seconds(1), &API, request).await;
     assert_eq!(response.error_code, ErrorCode::None);
     response.transaction_states.into_iter().map(|it| it.transactional_id).collect()
 }
@@ -110,7 +112,7 @@ async fn transactions(story: &Story) -> Vec<String> {
 async fn producer_epoch(story: &Story, id: &str) -> Result<i16, ErrorCode> {
     use describe_transactions::*;
     let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
-    let response: DescribeTransactionsResponse = ask(story, (1, 1), &API, request).await;
+    let response: DescribeTransactionsResponse = ask(story, 1, seconds(1), &API, request).await;
     match error_of(&response) {
         ErrorCode::None => Ok(response.transaction_states[0].producer_epoch),
         code => Err(code),
@@ -131,7 +133,7 @@ fn groups_below_min_isr_are_served_as_far_as_they_are_committed() {
         story.wait_for_isr("orders", &[1]).await;
         sim::sleep(seconds(2)).await;
 
-        assert_eq!(groups(&story, (1, 1)).await, [OLD, UNAFFECTED]);
+        assert_eq!(groups(&story, 1, seconds(1)).await, [OLD, UNAFFECTED]);
         assert_eq!(fetch_offset(&story, 1, OLD).await, Ok(1));
         assert_eq!(describe_group(&story, OLD).await, ErrorCode::None);
         assert_eq!(describe_group(&story, NEW).await, ErrorCode::GroupIdNotFound);
@@ -141,7 +143,7 @@ fn groups_below_min_isr_are_served_as_far_as_they_are_committed() {
 
         story.start(2).await;
         sim::sleep(seconds(3)).await;
-        assert_eq!(groups(&story, (1, 1)).await, [OLD, NEW, UNAFFECTED]);
+        assert_eq!(groups(&story, 1, seconds(1)).await, [OLD, NEW, UNAFFECTED]);
         assert_eq!(fetch_offset(&story, 1, OLD).await, Ok(2));
         assert_eq!(commit(&story, OLD, 4).await, ErrorCode::None);
     });
@@ -152,16 +154,16 @@ fn transactions_below_min_isr_are_served_as_far_as_they_are_committed() {
     tell(Setup { controller_settings: LONG_SESSIONS, ..Setup::DEFAULT }, async |story| {
         prepare(&story).await;
         for id in [OLD, UNAFFECTED] {
-            assert_eq!(init_producer(&story, (1, 1), Some(id)).await, ErrorCode::None);
+            assert_eq!(init_producer(&story, 1, seconds(1), Some(id)).await, ErrorCode::None);
         }
         story.kill_unnoticed(2);
         let unavailable = ErrorCode::CoordinatorNotAvailable;
-        assert_eq!(init_producer(&story, (1, 11), Some(OLD)).await, unavailable);
-        assert_eq!(init_producer(&story, (1, 1), Some(NEW)).await, unavailable);
+        assert_eq!(init_producer(&story, 1, seconds(11), Some(OLD)).await, unavailable);
+        assert_eq!(init_producer(&story, 1, seconds(1), Some(NEW)).await, unavailable);
 
         assert_eq!(transactions(&story).await, [OLD, UNAFFECTED]);
         assert_eq!(producer_epoch(&story, OLD).await, Ok(0));
-        assert_eq!(init_producer(&story, (1, 1), Some(UNAFFECTED)).await, ErrorCode::None);
+        assert_eq!(init_producer(&story, 1, seconds(1), Some(UNAFFECTED)).await, ErrorCode::None);
 
         story.start(2).await;
         sim::sleep(seconds(3)).await;
@@ -184,7 +186,7 @@ fn a_new_leader_that_cannot_tell_what_is_committed_returns_no_offset() {
         sim::sleep(seconds(2)).await;
 
         assert_eq!(fetch_offset(&story, 2, OLD).await, Err(ErrorCode::CoordinatorNotAvailable));
-        assert_eq!(groups(&story, (2, 1)).await, [OLD]);
+        assert_eq!(groups(&story, 2, seconds(1)).await, [OLD]);
 
         story.start(1).await;
         sim::sleep(seconds(20)).await;
@@ -227,18 +229,22 @@ fn coordinators_time_out_when_no_controller_takes_a_dead_follower_from_the_isr()
     tell(Setup::DEFAULT, async |story| {
         prepare(&story).await;
         assert_eq!(commit(&story, OLD, 1).await, ErrorCode::None);
-        assert_eq!(init_producer(&story, (1, 1), Some(OLD)).await, ErrorCode::None);
+        assert_eq!(init_producer(&story, 1, seconds(1), Some(OLD)).await, ErrorCode::None);
         story.cut_off_controllers(seconds(300));
         story.kill(2);
 
         let other = story.clone();
         sim::spawn(async move { _ = commit(&other, NEW, 2).await });
         sim::sleep(seconds(1)).await;
-        assert_eq!(groups(&story, (1, 6)).await, [OLD], "the list was queued behind the commit");
+        assert_eq!(
+            groups(&story, 1, seconds(6)).await,
+            [OLD],
+            "the list was queued behind the commit"
+        );
         assert_eq!(fetch_offset(&story, 1, OLD).await, Ok(1));
         let unavailable = ErrorCode::CoordinatorNotAvailable;
         assert_eq!(send_heartbeat(&story, OLD).await, unavailable);
-        assert_eq!(init_producer(&story, (1, 17), Some(OLD)).await, unavailable);
+        assert_eq!(init_producer(&story, 1, seconds(17), Some(OLD)).await, unavailable);
         assert_eq!(transactions(&story).await, [OLD]);
         assert_eq!(producer_epoch(&story, OLD).await, Ok(0));
     });
@@ -257,12 +263,12 @@ fn markers_and_deletions_time_out_when_a_dead_follower_stays_in_the_isr() {
                 WritableTxnMarkerTopic { name: "orders".into(), partition_indexes: vec![0] };
             let markers = vec![WritableTxnMarker { topics: vec![topic], ..Default::default() }];
             let response: WriteTxnMarkersResponse =
-                ask(&story, (1, 22), &API, WriteTxnMarkersRequest { markers }).await;
+                ask(&story, 1, seconds(22), &API, WriteTxnMarkersRequest { markers }).await;
             assert_eq!(error_of(&response), ErrorCode::RequestTimedOut);
         }
         use delete_records::*;
         let request = requests::delete_records("orders", [(0, 1)], 3000);
-        let response: DeleteRecordsResponse = ask(&story, (1, 5), &API, request).await;
+        let response: DeleteRecordsResponse = ask(&story, 1, seconds(5), &API, request).await;
         assert_eq!(error_of(&response), ErrorCode::RequestTimedOut);
     });
 }
@@ -272,19 +278,20 @@ fn clients_that_need_a_new_topic_or_a_producer_id_are_told_to_retry_without_a_co
     tell(Setup::DEFAULT, async |story| {
         story.cut_off_controllers(seconds(20));
         let request = requests::metadata(&["new"], true);
-        let found: metadata::MetadataResponse = ask(&story, (1, 1), &metadata::API, request).await;
+        let found: metadata::MetadataResponse =
+            ask(&story, 1, seconds(1), &metadata::API, request).await;
         assert_eq!(error_of(&found), ErrorCode::UnknownTopicOrPartition);
 
         use find_coordinator::*;
         let coordinator_keys = vec![OLD.into()];
         let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-        let found: FindCoordinatorResponse = ask(&story, (1, 1), &API, request).await;
+        let found: FindCoordinatorResponse = ask(&story, 1, seconds(1), &API, request).await;
         assert_eq!(error_of(&found), ErrorCode::CoordinatorNotAvailable);
 
-        let code = init_producer(&story, (1, 5), None).await;
+        let code = init_producer(&story, 1, seconds(5), None).await;
         assert_eq!(code, ErrorCode::CoordinatorLoadInProgress);
         sim::sleep(seconds(30)).await;
-        assert_eq!(init_producer(&story, (1, 1), None).await, ErrorCode::None);
+        assert_eq!(init_producer(&story, 1, seconds(1), None).await, ErrorCode::None);
     });
 }
 
@@ -296,7 +303,7 @@ async fn assert_refused<R: Message + Debug>(
     api: &Api,
     request: impl Message + Debug,
 ) {
-    let response: R = ask(story, (1, limit), api, request).await;
+    let response: R = ask(story, 1, seconds(limit), api, request).await;
     assert_eq!(error_of(&response), ErrorCode::RequestTimedOut, "{response:?}");
     let text = format!("{response:?}");
     assert!(text.contains("cannot reach an active controller"), "{text}");
@@ -382,7 +389,7 @@ fn a_forwarded_request_outlasts_a_short_outage_of_the_controllers() {
         story.cut_off_controllers(seconds(6));
         sim::sleep(seconds(4)).await;
         let request = requests::create_topic("new", 1, 3, []);
-        let response: CreateTopicsResponse = ask(&story, (1, 10), &API, request).await;
+        let response: CreateTopicsResponse = ask(&story, 1, seconds(10), &API, request).await;
         assert_eq!(error_of(&response), ErrorCode::None);
     });
 }
@@ -397,7 +404,7 @@ fn only_a_broker_that_has_the_replica_confirms_its_directory() {
                 vec![AlterReplicaLogDirTopic { name: "orders".into(), partitions: vec![0] }];
             let dirs = vec![AlterReplicaLogDir { path: "/data".into(), topics }];
             let response: AlterReplicaLogDirsResponse =
-                ask(&story, (broker, 1), &API, AlterReplicaLogDirsRequest { dirs }).await;
+                ask(&story, broker, seconds(1), &API, AlterReplicaLogDirsRequest { dirs }).await;
             assert_eq!(error_of(&response), code, "broker {broker}");
         }
     });

@@ -141,7 +141,7 @@ fn a_full_disk_names_its_largest_topic_and_the_refused_producers_to_kafka_client
         }
         story.broker(1).machine.fill_disk(1 << 20, seconds(60));
         sim::sleep(seconds(3)).await;
-        story.try_produce(1, ("small", &[0]), ALL, &record(None, None)).await;
+        story.try_produce(1, "small", &[0], ALL, &record(None, None)).await;
         let request = DescribeLogDirsRequest::default();
         let DescribeLogDirsResponse { problems, warnings, .. } =
             story.call(1, &describe_log_dirs::API, 4, &request).await.unwrap();

@@ -38,7 +38,7 @@ fn an_unclean_leader_waits_for_the_bucket_and_continues_after_its_records() {
         story.cut_off_bucket();
         fail_over_uncleanly(&story).await;
         sim::sleep(seconds(20)).await;
-        let codes = story.try_produce(2, (TOPIC, &[0]), 1, &record(None, Some("early"))).await;
+        let codes = story.try_produce(2, TOPIC, &[0], 1, &record(None, Some("early"))).await;
         assert_eq!(codes, [ErrorCode::NotLeaderOrFollower]);
 
         story.bucket().heal();
@@ -56,7 +56,7 @@ fn an_unclean_leader_with_other_records_gives_them_up_for_those_in_the_bucket() 
         story.append(&["a"]).await;
         sim::partition(story.broker(1).machine.ip(), story.broker(2).machine.ip(), seconds(60));
         for _ in 0..4 {
-            story.try_produce(2, (TOPIC, &[0]), 1, &record(None, Some("diverged"))).await;
+            story.try_produce(2, TOPIC, &[0], 1, &record(None, Some("diverged"))).await;
         }
         story.kill(2);
         story.wait_for_isr(TOPIC, &[1]).await;
@@ -187,7 +187,7 @@ fn a_follower_that_cannot_reach_the_bucket_gets_its_records_through_the_leader()
         story.start(2).await;
         story.wait_for_isr(TOPIC, &[1, 2]).await;
         assert!(story.stored(2, "orders-0").ends_with(&["b".into(), "c".into()]));
-        let codes = story.try_produce(1, (TOPIC, &[0]), ALL, &record(None, Some("d"))).await;
+        let codes = story.try_produce(1, TOPIC, &[0], ALL, &record(None, Some("d"))).await;
         assert_eq!(codes, [ErrorCode::None]);
     });
 }

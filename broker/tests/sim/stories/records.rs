@@ -64,7 +64,8 @@ impl Story {
     pub async fn try_produce(
         &self,
         broker: i32,
-        (topic, partitions): (&str, &[i32]),
+        topic: &str,
+        partitions: &[i32],
         acks: i16,
         batch: &[u8],
     ) -> Vec<ErrorCode> {
@@ -83,7 +84,7 @@ impl Story {
         loop {
             let mut codes = vec![ErrorCode::LeaderNotAvailable; left.len()];
             if let leader @ 0.. = self.leader(topic) {
-                codes = self.try_produce(leader, (topic, &left), ALL, batch).await;
+                codes = self.try_produce(leader, topic, &left, ALL, batch).await;
             }
             let Some(code) = codes.iter().find(|it| !it.is_none()) else {
                 return sim::elapsed() - began;

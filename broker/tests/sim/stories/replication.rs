@@ -133,7 +133,7 @@ fn a_leader_whose_reopened_log_lacks_records_gives_way() {
         // The log is reopened before the leader can hand the partition over.
         story.cut_off_controllers(seconds(5));
         story.broker(1).machine.fail_disk(DiskFault::Write, 100, Duration::from_millis(200));
-        story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("fails"))).await;
+        story.try_produce(1, "orders", &[0], 1, &record(None, Some("fails"))).await;
         sim::sleep(seconds(15)).await;
         story.produce("orders", "second").await;
         assert_eq!(story.consume("orders", 0).await[0], "first");
@@ -146,7 +146,7 @@ fn an_eligible_replica_leads_when_its_disk_works_again() {
         story.create_topic("orders", 1, &[1, 2], &[]).await;
         story.produce("orders", "first").await;
         story.broker(2).machine.fail_disk(DiskFault::Write, 100, seconds(30));
-        story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("second"))).await;
+        story.try_produce(1, "orders", &[0], 1, &record(None, Some("second"))).await;
         story.wait_for_isr("orders", &[1]).await;
         story.kill(1);
         story.wait_until("broker 2 leads", || story.leader("orders") == 2).await;
@@ -163,7 +163,7 @@ fn a_leaders_work_is_proportional_to_the_partitions_of_a_request() {
         sim::sleep(seconds(3)).await;
         let before = story.metric(1, READS).await;
         let all: Vec<i32> = (0..PARTITIONS).collect();
-        let codes = story.try_produce(1, ("wide", &all), ALL, &record(None, Some("second"))).await;
+        let codes = story.try_produce(1, "wide", &all, ALL, &record(None, Some("second"))).await;
         assert!(codes.iter().all(|code| code.is_none()));
         sim::sleep(seconds(1)).await;
         let reads = (story.metric(1, READS).await - before) / PARTITIONS as u64;
@@ -180,7 +180,7 @@ fn truncating_many_logs_takes_few_flushes_and_little_time() {
         // Broker 3 gets a record in each partition that broker 2, the next leader, does not get.
         sim::partition(story.broker(1).machine.ip(), story.broker(2).machine.ip(), FOREVER);
         let all: Vec<i32> = (0..PARTITIONS).collect();
-        story.try_produce(1, ("wide", &all), 1, &record(None, Some("only on 1 and 3"))).await;
+        story.try_produce(1, "wide", &all, 1, &record(None, Some("only on 1 and 3"))).await;
         sim::sleep(seconds(1)).await;
         assert_eq!(story.stored(3, "wide-499"), ["first", "only on 1 and 3"]);
         story.kill(1);

@@ -38,7 +38,7 @@ async fn assert_offline_and_untouched(story: &Story) {
     for _ in 0..2 {
         story.start(1).await;
         sim::sleep(seconds(5)).await;
-        let codes = story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("new"))).await;
+        let codes = story.try_produce(1, "orders", &[0], 1, &record(None, Some("new"))).await;
         assert_eq!(codes, [ErrorCode::KafkaStorageError]);
         story.stop(1).await;
         assert_eq!(files_of_orders(story, 1), before);
@@ -88,7 +88,7 @@ fn tiering_that_is_switched_on_closes_the_replicas_until_it_is_given_up() {
         story.configure_topic("orders", &[("retention.ms", "1")]).await;
         sim::sleep(seconds(60)).await;
         for id in [1, 2, 3] {
-            let codes = story.try_produce(id, ("orders", &[0]), 1, &record(None, Some("x"))).await;
+            let codes = story.try_produce(id, "orders", &[0], 1, &record(None, Some("x"))).await;
             assert_ne!(codes, [ErrorCode::None], "broker {id}");
         }
         story.produce("other", "other topics go on").await;

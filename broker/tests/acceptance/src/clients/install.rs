@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, thread};
 
+use anyhow::anyhow;
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::{Failure, process};
@@ -23,10 +24,10 @@ pub fn programs(place: &Place, kafka: &Kafka, wanted: &[String]) -> Result<Vec<P
     }
     let installer = &Installer::new(place, kafka);
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name);
-    let made: Vec<Result<Program, String>> = thread::scope(|scope| {
+    let made: Vec<anyhow::Result<Program>> = thread::scope(|scope| {
         let begin = |(name, make): (&'static str, Make)| {
             scope.spawn(move || {
-                let made = make(installer).map_err(|failure| format!("client {name}: {failure}"));
+                let made = make(installer).map_err(|failure| anyhow!("client {name}: {failure}"));
                 let (version, command) = made?;
                 let has_scenario = name != KAFKA_CLI;
                 let is_alone = ALONE.contains(&name);

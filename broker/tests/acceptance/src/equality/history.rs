@@ -25,8 +25,8 @@ const CODECS: [Compression; 5] = [
 pub enum Step {
     /// A producer's batch.
     Batch(Vec<u8>),
-    /// The end of the transaction of a producer, given by its id and epoch.
-    Marker { producer: (i64, i16), committed: bool },
+    /// The end of the transaction of a producer.
+    Marker { producer_id: i64, epoch: i16, committed: bool },
 }
 
 /// What a history contains, besides updates, tombstones, headers and idempotent producers.
@@ -137,7 +137,8 @@ impl History {
             producer.bump_epoch();
         }
         Step::Marker {
-            producer: (producer.id, producer.epoch),
+            producer_id: producer.id,
+            epoch: producer.epoch,
             committed: self.random.u64(..3) != 0,
         }
     }

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use fastrand::Rng;
 use ringlog_testkit::{Failure, process};
 
@@ -104,14 +105,14 @@ fn attack(
                 let is_over = &is_over;
                 let random = Rng::with_seed(seed.wrapping_add(index));
                 scope.spawn(move || {
-                    process::yield_to_others().map_err(|failure| failure.to_string())?;
+                    process::yield_to_others().map_err(|failure| anyhow!("{failure}"))?;
                     let mut attacker = Attacker { address, stream: None, outcomes, random };
                     let mut round = 0;
                     while round * ATTACKERS < frames || !is_over.load(Ordering::Relaxed) {
                         attacker.round(seeds);
                         round += 1;
                     }
-                    Ok::<(), String>(())
+                    anyhow::Ok(())
                 })
             })
             .collect();

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use ringlog_loadgen::net::control::read_security;
 use ringlog_testkit::load::Running;
 use ringlog_testkit::table::median;
@@ -139,14 +140,14 @@ fn flooded(
         Ok(count)
     };
     thread::scope(|scope| {
-        let begin = |_| scope.spawn(|| flood().map_err(|failure| failure.to_string()));
+        let begin = |_| scope.spawn(|| flood().map_err(|failure| anyhow!("{failure}")));
         let flooders: Vec<_> = (0..FLOODERS).map(begin).collect();
         // The threads first run a program to lower their priority.
         sleep(Duration::from_millis(200));
         let measured = measure();
         is_over.store(true, Ordering::Relaxed);
         let counts = flooders.into_iter().map(|it| it.join().expect("no thread panicked"));
-        let count = counts.sum::<Result<u64, String>>()?;
+        let count = counts.sum::<anyhow::Result<u64>>()?;
         Ok((measured?, count as f64 / begun.elapsed().as_secs_f64()))
     })
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Harness, MIB, P99s, settled_resident};
@@ -121,7 +122,7 @@ fn with_connection_churn(
             let is_over = &is_over;
             let connects = &connects;
             scope.spawn(move || {
-                process::yield_to_others().map_err(|failure| failure.to_string())?;
+                process::yield_to_others().map_err(|failure| anyhow!("{failure}"))?;
                 while !is_over.load(Ordering::Relaxed) {
                     // One thread sends a request on each connection. The others only connect.
                     let met = match index {
@@ -130,7 +131,7 @@ fn with_connection_churn(
                     };
                     connects.fetch_add(u64::from(met.is_ok()), Ordering::Relaxed);
                 }
-                Ok::<(), String>(())
+                anyhow::Ok(())
             });
         }
         let report = meanwhile();

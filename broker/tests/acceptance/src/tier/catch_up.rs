@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use ringlog_testkit::load::Running;
 use ringlog_testkit::table::Spread;
 use ringlog_testkit::{Failure, free_ports, process};
@@ -108,10 +109,10 @@ fn start_relay(s3: &S3, plan: Plan, is_full_run: bool) -> Result<SocketAddr, Fai
     // The relay's threads inherit the priority of the thread that starts them.
     let starter = thread::spawn(move || {
         if is_full_run {
-            process::yield_to_others().map_err(|failure| failure.to_string())?;
+            process::yield_to_others().map_err(|failure| anyhow!("{failure}"))?;
         }
         relay::start(from, to, Duration::from_millis(plan.delay_ms) / 2)
-            .map_err(|it| it.to_string())
+            .map_err(|failure| anyhow!("{failure}"))
     });
     starter.join().expect("the thread does not panic")?;
     Ok(from)

@@ -119,7 +119,7 @@ impl Stream {
         for batch in producer.open.drain(..) {
             self.written[batch].is_aborted = is_aborted;
         }
-        connection.end_transaction(self.topic, (at as i64, 0), !is_aborted)
+        connection.end_transaction(self.topic, at as i64, 0, !is_aborted)
     }
 
     /// Ends the open transactions.

@@ -77,7 +77,7 @@ impl Volume {
     }
 
     /// Moves an entry. That is atomic only within one directory.
-    pub fn rename(&mut self, (source, old): (usize, &str), (target, new): (usize, &str)) {
+    pub fn rename(&mut self, source: usize, old: &str, target: usize, new: &str) {
         let inode = self.entry(source, old);
         if source == target {
             self.dirs[source].change(&[(old, None), (new, inode)]);
