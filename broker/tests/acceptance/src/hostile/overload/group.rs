@@ -22,16 +22,12 @@ impl Group {
     /// Creates the cgroup. This usually needs root.
     pub fn create(limit_bytes: u64) -> Result<Group, Failure> {
         let found = VERSIONS.iter().find(|(root, limit, _)| {
-            // The root of version 2 has no limit file, but lists its controllers.
-            let lists = fs::read_to_string(Path::new(root).join("cgroup.controllers"));
+            // The root of version 2 has no limit file, but lists the controllers of its children.
+            let lists = fs::read_to_string(Path::new(root).join("cgroup.subtree_control"));
             Path::new(root).join(limit).exists() || lists.is_ok_and(|it| it.contains("memory"))
         });
         let (root, limit, peak) = *found.ok_or("no control groups for memory here")?;
         let folder = Path::new(root).join(format!("ringlog-hostile-{}", std::process::id()));
-        let control = Path::new(root).join("cgroup.subtree_control");
-        if control.exists() {
-            fs::write(control, "+memory")?;
-        }
         let told = |what: &str, error| format!("{what} {}: {error}", folder.display());
         fs::create_dir(&folder).map_err(|error| told("cannot make", error))?;
         let group = Group { folder: folder.clone(), parent: own_group(root), peak };
