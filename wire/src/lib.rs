@@ -39,10 +39,12 @@ pub mod security;
 #[cfg(test)]
 mod tests;
 pub mod throttle;
+mod topic_partition;
 mod uuid;
 pub mod value;
 
 pub use address::Address;
 pub use codec::{DecodeError, Reader, Writer};
 pub use error::ErrorCode;
+pub use topic_partition::{TopicPartition, by_topic};
 pub use uuid::{ParseUuidError, Uuid};

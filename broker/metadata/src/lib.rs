@@ -52,7 +52,6 @@ pub mod snapshot_schedule;
 mod tests;
 pub mod tiering;
 pub mod topic_config;
-mod topic_partition;
 pub mod unused_config;
 
 pub use bootstrap::Node;
@@ -61,7 +60,7 @@ pub use delta_queue::DeltaQueue;
 pub use fold::{Fold, FoldError};
 pub use image::{BrokerImage, Endpoint, Image, PartitionImage, Position, TopicImage};
 pub use isolation::Isolation;
-pub use topic_partition::{TopicPartition, by_topic};
+pub use ringlog_wire::{TopicPartition, by_topic};
 
 /// The error code and message with which a change is rejected.
 pub type MetadataError = (ringlog_wire::ErrorCode, String);

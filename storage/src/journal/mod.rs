@@ -1,4 +1,4 @@
-//! The format of a shard's journal, and its replay (`broker/docs/reference/journal.md`).
+//! A shard's journal: its format, [`Policy`] and replay (`broker/docs/reference/journal.md`).
 //!
 //! A journal holds a copy of the bytes that logs have appended and not yet written to their
 //! segments. Each [`Entry`] says at which position of which segment its bytes belong. Appends never
@@ -22,14 +22,21 @@
 //!
 //! Apache Kafka and older versions of Ringlog refuse to start beside that directory.
 
+mod fences;
 mod files;
 mod frame;
+mod policy;
 mod replay;
 #[cfg(test)]
 mod tests;
 
+pub use fences::Fences;
 pub use files::{DIR, Fence, Files, LIST, Name, create, remove};
 pub use frame::{ENTRY_HEADER_BYTES, Entry, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader};
+pub use policy::{
+    Bypass, Conditions, DeviceCache, FRAME_BYTES_MAX, HeldMemory, LogMut, LogTable, Placement,
+    Policy, Route, Step, Usage, WriteMode,
+};
 pub use replay::{Contents, Leftover, Restored, restore, select};
 
 use crate::ops::BLOCK_BYTES;

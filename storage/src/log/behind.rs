@@ -1,8 +1,8 @@
 //! Lets a log write its segments late, while a [journal](crate::journal) protects the records.
 //!
-//! The log's owner copies the [`Log::unjournaled`] bytes into a journal, and reports that with
-//! [`Log::journaled`]. The records then count as written, or as flushed. The owner keeps the
-//! journal's copy until [`Log::is_stored`].
+//! The journal's [policy](crate::journal::Policy) has the [`Log::unjournaled`] bytes copied, and
+//! reports that with [`Log::journaled`]. The records then count as written, or as flushed. The
+//! policy keeps the journal's copy until [`Log::is_stored`].
 //!
 //! Invariants:
 //! - The journal's copy begins at or before the end of what the segment has with the same
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 
 use super::Log;
 use crate::config::Durability;
-use crate::journal::Kind;
+use crate::journal::{Bypass, Kind};
 use crate::ops::{Chunk, Disk, DiskError, FileId, Memory};
 use crate::segment::{Segment, Writer};
 use crate::tail::BatchAt;
@@ -78,22 +78,26 @@ impl<M: Memory> Log<M> {
         self.open_segments().any(|(segment, writer)| segment.size > 0 && !writer.is_created)
     }
 
-    /// How many bytes a journal of this kind lacks, or `None` if it cannot take care of them.
-    pub fn journal_backlog(&self, kind: Kind) -> Option<u64> {
+    /// How many bytes a journal of this kind lacks, or why it cannot take care of them.
+    pub(crate) fn journal_backlog(&self, kind: Kind) -> Result<u64, Bypass> {
         self.open_segments().try_fold(0, |sum, (segment, writer)| {
             let from = writer.protected(kind);
-            // The replay creates no file, and a topic may have had another durability until now.
-            let is_possible = kind == Kind::Cached
-                || from == segment.size
-                || (writer.has_entry && segment.tail.holds(from));
-            is_possible.then_some(sum + segment.size - from)
+            if kind == Kind::Flushed && from != segment.size {
+                if !writer.has_entry {
+                    return Err(Bypass::NewSegment);
+                }
+                if !segment.tail.holds(from) {
+                    return Err(Bypass::Evicted);
+                }
+            }
+            Ok(sum + segment.size - from)
         })
     }
 
     /// Adds the extents to `out` that a journal has to take, if [`Log::journal_backlog`] allows it.
     /// A new segment is left out until its file exists. For a failed log, the extents are all that
     /// depends on the journal, so that the owner can replace the old copy with a new one.
-    pub fn unjournaled(&mut self, kind: Kind, out: &mut Vec<Extent>) {
+    pub(crate) fn unjournaled(&mut self, kind: Kind, out: &mut Vec<Extent>) {
         let is_failed = self.is_failed();
         for index in self.first_open()..self.segments.len() {
             let Segment { file, base_offset, size, .. } = self.segments[index];
@@ -122,7 +126,7 @@ impl<M: Memory> Log<M> {
     }
 
     /// A journal has an extent, with the durability of its kind.
-    pub fn journaled(&mut self, kind: Kind, extent: &Extent) {
+    pub(crate) fn journaled(&mut self, kind: Kind, extent: &Extent) {
         let index = self.segment_index(extent.file).filter(|_| !self.is_failed());
         if let Some(writer) = index.and_then(|index| self.segments[index].writer.as_mut()) {
             let end = BatchAt { offset: extent.end_offset, position: extent.positions.end };
@@ -132,7 +136,7 @@ impl<M: Memory> Log<M> {
     }
 
     /// Whether a journal may forget the bytes of a segment that lie before `position`.
-    pub fn is_stored(&self, kind: Kind, file: FileId, position: u64) -> bool {
+    pub(crate) fn is_stored(&self, kind: Kind, file: FileId, position: u64) -> bool {
         let open = self.open_segments().find(|(segment, _)| segment.file == file);
         open.is_none_or(|(_, writer)| {
             writer.stored(kind) >= position || (self.is_failed() && !writer.needs(kind))
@@ -140,7 +144,7 @@ impl<M: Memory> Log<M> {
     }
 
     /// Has the next ops store a segment up to `position`, so that a journal may forget those bytes.
-    pub fn demand(&mut self, kind: Kind, file: FileId, position: u64) {
+    pub(crate) fn demand(&mut self, kind: Kind, file: FileId, position: u64) {
         // The earlier segments are being written and flushed because they have rolled.
         if self.active().file == file {
             let writer = self.writer_mut(self.segments.len() - 1);

@@ -7,10 +7,10 @@ use ringlog_dirs::space::SpaceAccount;
 use ringlog_ids::DirIndex;
 use ringlog_metrics::DiskBegun;
 use ringlog_partition::slab::{DiskWorkKey, LogKey, Slab};
-use ringlog_storage::{FileId, journal};
+use ringlog_storage::FileId;
+use ringlog_storage::journal::{self, DeviceCache, Fences};
 
 use crate::files::deleted_files::DeletedFiles;
-use crate::files::fences::Fences;
 use crate::files::handles::Handles;
 use crate::files::read::{ColdRead, ReadOwner};
 use crate::files::read_cache::ReadCache;
@@ -57,8 +57,7 @@ pub struct DirState {
     pub fences: Fences,
     /// Files of deleted segments that wait for their removal.
     pub deleted_files: DeletedFiles,
-    /// The bytes that were written behind a journal since the last flush of any log.
-    pub unflushed_bytes: u64,
+    pub device_cache: DeviceCache,
 }
 
 /// The disks as one shard sees them.
@@ -83,14 +82,8 @@ impl DiskState {
     /// The state for this many log directories.
     pub fn new(dirs: usize) -> DiskState {
         let state = |dir| {
-            let (space, fences, deleted_files, unflushed_bytes) = Default::default();
-            DirState {
-                scheduler: Scheduler::new(dir),
-                space,
-                fences,
-                deleted_files,
-                unflushed_bytes,
-            }
+            let (space, fences, deleted_files, device_cache) = Default::default();
+            DirState { scheduler: Scheduler::new(dir), space, fences, deleted_files, device_cache }
         };
         DiskState { dirs: DirIndex::all(dirs).map(state).collect(), ..DiskState::default() }
     }

@@ -16,25 +16,12 @@ use ringlog_partition::replica::Partition;
 use ringlog_partition::slab::{LogKey, Slab};
 use ringlog_shard::buf::prefetch;
 use ringlog_shard::fs::File;
-use ringlog_storage::journal::Kind;
-use ringlog_storage::{FileId, Prefetch};
+use ringlog_storage::journal::{Kind, LogMut, LogTable, Usage};
+use ringlog_storage::{FileId, Log, Prefetch};
 
 use crate::files::read_cache::Segment;
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
-
-/// What one journal knows about a log.
-#[derive(Default)]
-pub struct JournalUse {
-    /// Whether the log waits for the journal's next write.
-    pub is_waiting: bool,
-    /// The log's pins before this number are void, because its records were copied again.
-    pub first_pin: u64,
-    /// The number of the log's newest pin.
-    pub last_pin: Option<u64>,
-    /// The log's part of [`DirSums::dependent_bytes`].
-    pub dependent_bytes: u64,
-}
 
 /// The offsets of a log that the checkpoint files have, or will get.
 #[derive(Default)]
@@ -84,7 +71,7 @@ pub struct Hosted {
     /// The traffic counters since the log was opened.
     pub counts: TopicCounters,
     /// The log's place in each kind of journal.
-    pub journals: [JournalUse; 2],
+    pub journals: [Usage; 2],
     /// Whether a helper thread writes the records that this failed log has only in a journal.
     pub is_being_rescued: bool,
     /// Present during the last steps of a move. Clients' batches wait meanwhile.
@@ -144,6 +131,11 @@ impl Hosted {
     /// Whether the log is about to leave the table for the last step of its move.
     pub fn is_switching(&self) -> bool {
         self.move_step == Some(MoveStep::Switching)
+    }
+
+    /// Whether the log leaves the table as soon as its segments have all records.
+    pub fn is_leaving(&self) -> bool {
+        self.deleted || self.is_switching() || self.partition.requested_truncation().is_some()
     }
 
     pub fn file(&self, id: FileId) -> Option<&File> {
@@ -308,5 +300,36 @@ impl Logs {
             // A log whose oldest chunk is not written yet is queued again when that write ends.
         }
         false
+    }
+}
+
+impl LogTable for Logs {
+    type Key = LogKey;
+    type Dir = DirIndex;
+    type Memory = LogMemory;
+
+    #[inline]
+    fn log(&self, slot: LogKey, kind: Kind) -> Option<(&Log<LogMemory>, &Usage)> {
+        self.get(slot).map(|hosted| (&hosted.partition.log, &hosted.journals[kind as usize]))
+    }
+
+    #[inline]
+    fn log_mut(&mut self, slot: LogKey, kind: Kind) -> Option<LogMut<'_, LogMemory>> {
+        let Hosted { of, partition, journals, .. } = self.get_mut(slot)?;
+        Some(LogMut { of, log: &mut partition.log, usage: &mut journals[kind as usize] })
+    }
+
+    fn keys_in(&self, dir: DirIndex) -> impl Iterator<Item = LogKey> {
+        self.keys().filter(move |slot| self.dir_of(*slot) == dir)
+    }
+
+    #[inline]
+    fn dependent_bytes(&self, dir: DirIndex, kind: Kind) -> u64 {
+        self.by_dir[dir].dependent_bytes[kind as usize]
+    }
+
+    #[inline]
+    fn wake(&mut self, slot: LogKey) {
+        self.touch(slot);
     }
 }

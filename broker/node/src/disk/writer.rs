@@ -120,7 +120,7 @@ impl DiskWriter {
         };
         let state = &mut cx.disk.dirs[dir];
         if begun.kind == DiskKindOf::Flush {
-            state.unflushed_bytes = 0;
+            state.device_cache.note_flush();
         }
         let ticket =
             charge.map(|(class, units)| state.scheduler.begin(cx.core.now(), class, units));
@@ -319,14 +319,11 @@ impl DiskWriter {
     }
 }
 
-/// Flushes a log after each quarter of a journal. A device with a large cache would otherwise stand
-/// still for seconds at the next roll or checkpoint, which no journal can bridge.
+/// Counts a write behind a journal, and flushes its log if the device's cache has enough.
 fn drain_device(cx: &mut Context<'_>, slot: LogKey, written: usize) {
     let Some(hosted) = cx.logs.get_mut(slot) else { return };
-    let unflushed = &mut cx.disk.dirs[hosted.dir].unflushed_bytes;
-    *unflushed += written as u64;
-    if *unflushed > cx.shared.dirs.open[hosted.dir].journal_bytes / 4 {
-        *unflushed = 0;
+    let journal_bytes = cx.shared.dirs.open[hosted.dir].journal_bytes;
+    if cx.disk.dirs[hosted.dir].device_cache.note_write(written as u64, journal_bytes) {
         hosted.partition.log.flush();
     }
 }

@@ -2,7 +2,6 @@
 //! that wait for their removal. `crate::disk` submits the reads and writes.
 
 pub mod deleted_files;
-pub mod fences;
 pub mod handles;
 pub mod read;
 pub mod read_cache;

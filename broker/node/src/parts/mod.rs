@@ -506,7 +506,7 @@ impl Parts {
             Some(DiskWork::Log(op)) => self.disk.writer.ring_done(cx, op, result),
             Some(DiskWork::Journal(kind, begun, ticket)) => {
                 note_end(cx, begun, Some(ticket), &result);
-                self.disk.journals.disk_done(cx, (ticket.dir, kind), begun.kind, result.map(drop));
+                self.disk.journals.disk_done(cx, ticket.dir, kind, result.map(drop));
             }
             Some(DiskWork::Read { by, ticket, begun }) => {
                 note_end(cx, begun, Some(ticket), &result);

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringlog_metadata::TopicPartition;
-use ringlog_storage::journal::{Fence, Leftover};
-use ringlog_wire::Uuid;
+use ringlog_wire::{TopicPartition, Uuid};
+
+use super::{Fence, Leftover};
 
 /// The fences of one partition, by their eras.
 #[derive(Default)]
@@ -18,8 +18,7 @@ struct Eras {
 /// The partitions of a shard that have had entries in its journals.
 #[derive(Default)]
 pub struct Fences {
-    /// The era of the next frame.
-    pub era: u64,
+    era: u64,
     /// The closed logs whose segments lack records that are in a journal. Without a copy of those
     /// records, a log stays closed until a restart replays the journal.
     pub stranded: BTreeMap<TopicPartition, Option<Arc<Leftover>>>,
@@ -27,8 +26,14 @@ pub struct Fences {
 }
 
 impl Fences {
+    /// The era of the next frame.
+    #[inline]
+    pub(super) fn era(&self) -> u64 {
+        self.era
+    }
+
     /// Notes that a partition has entries behind its last fence.
-    pub fn note_entries(&mut self, of: TopicPartition) {
+    pub(super) fn note_entries(&mut self, of: TopicPartition) {
         let eras = self.partitions.entry(of).or_default();
         eras.previous = eras.current.take().or(eras.previous);
     }
@@ -55,5 +60,34 @@ impl Fences {
     pub fn forget(&mut self, topic: Uuid) {
         self.stranded.retain(|of, _| of.topic != topic);
         self.partitions.retain(|of, _| of.topic != topic);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OF: TopicPartition = TopicPartition { topic: Uuid([1; 16]), index: 0 };
+
+    #[test]
+    fn only_new_entries_need_a_new_fence() {
+        let mut fences = Fences::default();
+        assert_eq!(fences.next(OF), None);
+        for (era, previous) in [(1, None), (2, Some(1))] {
+            let fence = Fence { topic: OF.topic, partition: OF.index, era };
+            fences.note_entries(OF);
+            assert_eq!(fences.next(OF), Some((fence, previous)));
+            assert_eq!(fences.next(OF), Some((fence, previous)), "its write may have failed");
+            assert_eq!(fences.era(), era);
+        }
+    }
+
+    #[test]
+    fn a_stranded_log_is_fenced_for_good_unless_its_topic_is_deleted() {
+        let mut fences = Fences::default();
+        fences.stranded.insert(OF, None);
+        assert_eq!(fences.for_removal(OF), Some((Fence::last(OF.topic, OF.index), None)));
+        fences.forget(OF.topic);
+        assert_eq!(fences.for_removal(OF), None);
     }
 }

@@ -1,7 +1,7 @@
 //! Identifies a partition by its topic's id and its index.
 
-use ringlog_wire::Uuid;
-use ringlog_wire::link::StreamId;
+use crate::Uuid;
+use crate::link::StreamId;
 
 /// One partition of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,13 +8,22 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use ringlog_ids::DirIndex;
-use ringlog_partition::slab::LogKey;
-use ringlog_storage::journal::Kind;
-use ringlog_storage::{Extent, FileId};
+use super::logs::{LogMut, LogTable, Usage};
+use crate::journal::Kind;
+use crate::{Extent, FileId};
 
-use crate::context::logs::{JournalUse, Logs};
-
+/// New records leave 1/16 of the journal free. A failed log cannot store its records, so its pin
+/// moves only if there is room for a new copy of them.
+const RESERVE_SHARE: u64 = 16;
+/// Logs keep pace with the producers once 1/4 of the journal is not stored. Their entries then span
+/// half of the journal, which is where they would become overdue all at once.
+const PACING_SHARE: u64 = 4;
+/// When logs take turns, their entries span twice as many bytes as are not stored, because the
+/// average log is halfway to its next write.
+const SPAN_PER_UNSTORED_BYTE: u64 = 2;
+/// Writes are delayed once the entries span 5/8 of the journal. A disk that keeps up needs 4/8, and
+/// some more for its writes in flight.
+const DELAY_FROM_EIGHTHS: u64 = 5;
 /// A pin covers a log's entries in 1/16 of the journal, which bounds the number of pins.
 const PINS_PER_LAP: u64 = 16;
 /// The delay for each byte when the journal is 78 % full, in nanoseconds. The value only decides
@@ -24,24 +33,24 @@ const DELAY_NS_PER_BYTE: u64 = 4;
 const DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Keeps the journal from `sequence` on, until a segment is stored up to `position`.
-struct Pin {
+struct Pin<Key> {
     sequence: u64,
-    slot: LogKey,
+    key: Key,
     file: FileId,
     position: u64,
 }
 
 /// The space of one journal.
-pub struct Room {
+pub struct Room<T: LogTable> {
     /// The log directory.
-    pub dir: DirIndex,
+    dir: T::Dir,
     kind: Kind,
     /// The bytes of one lap.
-    pub size: u64,
+    size: u64,
     /// Where the next frame begins.
-    pub head: u64,
+    head: u64,
     /// Oldest first. Pins are numbered in the order in which they are made.
-    pins: VecDeque<Pin>,
+    pins: VecDeque<Pin<T::Key>>,
     /// The number of the oldest pin.
     first: u64,
     /// The logs of the pins before this number have been told to write.
@@ -50,30 +59,52 @@ pub struct Room {
     lead: u64,
 }
 
-impl Room {
-    pub fn new(dir: DirIndex, kind: Kind, size: u64) -> Room {
+impl<T: LogTable> Room<T> {
+    pub fn new(dir: T::Dir, kind: Kind, size: u64) -> Room<T> {
         Room { dir, kind, size, head: 0, pins: VecDeque::new(), first: 0, demanded: 0, lead: 0 }
     }
 
+    #[inline]
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    #[inline]
+    pub fn head(&self) -> u64 {
+        self.head
+    }
+
+    /// Takes `bytes` for a frame.
+    #[inline]
+    pub fn advance(&mut self, bytes: u64) {
+        assert!(bytes <= self.free(), "a frame overwrites no pinned entry");
+        self.head += bytes;
+    }
+
     /// Where the oldest needed frame begins.
+    #[inline]
     pub fn tail(&self) -> u64 {
         self.pins.front().map_or(self.head, |pin| pin.sequence)
     }
 
+    #[inline]
     pub fn used(&self) -> u64 {
         self.head - self.tail()
     }
 
+    #[inline]
     pub fn free(&self) -> u64 {
         self.size - self.used()
     }
 
     /// The free bytes that new records may use. The rest is kept for copies of failed logs.
+    #[inline]
     pub fn spare(&self) -> u64 {
-        self.free().saturating_sub(self.size / 16)
+        self.free().saturating_sub(self.size / RESERVE_SHARE)
     }
 
     /// The number of the next pin.
+    #[inline]
     pub fn next_pin(&self) -> u64 {
         self.first + self.pins.len() as u64
     }
@@ -84,12 +115,13 @@ impl Room {
     }
 
     /// The log that holds the oldest pin.
-    pub fn oldest(&self) -> Option<LogKey> {
-        self.pins.front().map(|pin| pin.slot)
+    pub fn oldest(&self) -> Option<T::Key> {
+        self.pins.front().map(|pin| pin.key)
     }
 
     /// Pins an extent that begins in the next frame.
-    pub fn pin(&mut self, slot: LogKey, usage: &mut JournalUse, extent: &Extent) {
+    #[inline]
+    pub fn pin(&mut self, key: T::Key, usage: &mut Usage, extent: &Extent) {
         let sequence = self.head;
         let file = extent.file;
         let position = extent.positions.end;
@@ -100,31 +132,32 @@ impl Room {
             }
             _ => {
                 usage.last_pin = Some(self.next_pin());
-                self.pins.push_back(Pin { sequence, slot, file, position });
+                self.pins.push_back(Pin { sequence, key, file, position });
             }
         }
     }
 
-    fn is_needed(&self, logs: &Logs, number: u64) -> bool {
+    fn is_needed(&self, logs: &T, number: u64) -> bool {
         let pin = &self.pins[(number - self.first) as usize];
-        logs.get(pin.slot).is_some_and(|hosted| {
-            number >= hosted.journals[self.kind as usize].first_pin
-                && !hosted.partition.log.is_stored(self.kind, pin.file, pin.position)
+        logs.log(pin.key, self.kind).is_some_and(|(log, usage)| {
+            number >= usage.first_pin && !log.is_stored(self.kind, pin.file, pin.position)
         })
     }
 
     /// Drops the oldest pins as far as their segments are stored.
-    pub fn release(&mut self, logs: &Logs) {
+    #[inline]
+    pub fn release(&mut self, logs: &T) {
         while !self.pins.is_empty() && !self.is_needed(logs, self.first) {
             self.pins.pop_front();
             self.first += 1;
         }
         self.demanded = self.demanded.max(self.first);
+        assert!(self.demanded <= self.next_pin(), "only pins that exist are demanded");
     }
 
     /// Has the log of the next needed pin before `sequence` store its records. Returns how many
     /// bytes that log has in the journal.
-    fn demand_next(&mut self, logs: &mut Logs, sequence: u64) -> Option<u64> {
+    fn demand_next(&mut self, logs: &mut T, sequence: u64) -> Option<u64> {
         loop {
             let number = self.demanded;
             let pin = self
@@ -133,35 +166,36 @@ impl Room {
                 .filter(|it| it.sequence < sequence)?;
             self.demanded += 1;
             if self.is_needed(logs, number) {
-                logs.touch(pin.slot);
-                let hosted = logs.get_mut(pin.slot)?;
-                hosted.partition.log.demand(self.kind, pin.file, pin.position);
-                return Some(hosted.journals[self.kind as usize].dependent_bytes);
+                logs.wake(pin.key);
+                let LogMut { log, usage, .. } = logs.log_mut(pin.key, self.kind)?;
+                log.demand(self.kind, pin.file, pin.position);
+                return Some(usage.dependent_bytes);
             }
         }
     }
 
     /// Has logs store what they have pinned before `sequence`, for at most `count` pins.
-    pub fn demand(&mut self, logs: &mut Logs, sequence: u64, count: usize) {
+    #[inline]
+    pub fn demand(&mut self, logs: &mut T, sequence: u64, count: usize) {
         std::iter::from_fn(|| self.demand_next(logs, sequence)).take(count).for_each(drop);
     }
 
     /// The bytes that depend on this journal.
-    fn unstored(&self, logs: &Logs) -> u64 {
-        logs.by_dir[self.dir].dependent_bytes[self.kind as usize]
+    fn unstored(&self, logs: &T) -> u64 {
+        logs.dependent_bytes(self.dir, self.kind)
     }
 
     /// Keeps the segments in step with a write of `bytes`.
     ///
-    /// While more than 1/4 of the journal is not stored, the oldest logs write as much as comes in.
-    /// So logs that began together take turns after the first lap. Their entries then span twice
-    /// as many bytes as are not stored, because the average log is halfway to its next write.
-    pub fn pace(&mut self, logs: &mut Logs, bytes: u64) {
+    /// Beyond [`PACING_SHARE`], the oldest logs write as much as comes in. So logs that began
+    /// together take turns after the first lap.
+    #[inline]
+    pub fn pace(&mut self, logs: &mut T, bytes: u64) {
         let unstored = self.unstored(logs);
-        let quarter = self.size / 4;
-        if unstored > quarter {
+        let slack = self.size / PACING_SHARE;
+        if unstored > slack {
             while self.lead < bytes
-                && let Some(demanded) = self.demand_next(logs, self.head.saturating_sub(quarter))
+                && let Some(demanded) = self.demand_next(logs, self.head.saturating_sub(slack))
             {
                 self.lead += demanded;
             }
@@ -171,12 +205,13 @@ impl Room {
 
     /// How long the next write has to wait after one of `bytes`.
     ///
-    /// The delay begins when the entries span 5/8 of the journal, or are about to. It grows until
-    /// the producers are as slow as the disk. Without it, they would alternate between full speed
-    /// and a standstill.
-    pub fn delay(&self, logs: &Logs, bytes: u64) -> Duration {
-        let span = self.used().max(2 * self.unstored(logs));
-        let excess = span.saturating_sub(self.size / 8 * 5);
+    /// The delay begins when the entries reach [`DELAY_FROM_EIGHTHS`], or are about to. It grows
+    /// until the producers are as slow as the disk. Without it, they would alternate between full
+    /// speed and a standstill.
+    #[inline]
+    pub fn delay(&self, logs: &T, bytes: u64) -> Duration {
+        let span = self.used().max(SPAN_PER_UNSTORED_BYTE * self.unstored(logs));
+        let excess = span.saturating_sub(self.size / 8 * DELAY_FROM_EIGHTHS);
         let left = (self.spare() + self.used()).saturating_sub(span).max(1);
         Duration::from_nanos((bytes * DELAY_NS_PER_BYTE).saturating_mul(excess) / left)
             .min(DELAY_MAX)

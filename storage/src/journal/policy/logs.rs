@@ -1,0 +1,56 @@
+//! What a journal's policy needs from the owner of the logs.
+
+use ringlog_wire::TopicPartition;
+
+use crate::journal::Kind;
+use crate::{Log, Memory};
+
+/// The open logs of a shard.
+pub trait LogTable {
+    /// Identifies an open log. The key of a log that has left must find no other log.
+    type Key: Copy;
+    /// Identifies a log directory.
+    type Dir: Copy;
+    /// The memory of the logs.
+    type Memory: Memory;
+
+    /// A log and its use of the journal of this kind, unless the log has left.
+    fn log(&self, key: Self::Key, kind: Kind) -> Option<(&Log<Self::Memory>, &Usage)>;
+
+    /// Like [`LogTable::log`], for changes.
+    fn log_mut(&mut self, key: Self::Key, kind: Kind) -> Option<LogMut<'_, Self::Memory>>;
+
+    /// The logs of a directory.
+    fn keys_in(&self, dir: Self::Dir) -> impl Iterator<Item = Self::Key>;
+
+    /// The sum of [`Usage::dependent_bytes`] over the logs of a directory.
+    fn dependent_bytes(&self, dir: Self::Dir, kind: Kind) -> u64;
+
+    /// Has the owner route a log again in this turn, take its disk operations, and acknowledge its
+    /// durable records.
+    fn wake(&mut self, key: Self::Key);
+}
+
+/// One log of a [`LogTable`].
+pub struct LogMut<'a, M: Memory> {
+    /// The log's partition.
+    pub of: &'a TopicPartition,
+    /// The log.
+    pub log: &'a mut Log<M>,
+    /// The log's use of one journal.
+    pub usage: &'a mut Usage,
+}
+
+/// What one journal knows about a log. The owner keeps it beside the log, which saves a lookup.
+#[derive(Default)]
+pub struct Usage {
+    /// Whether the log waits for the journal's next group.
+    pub(super) is_waiting: bool,
+    /// The log's pins before this number are void, because its records were copied again.
+    pub(super) first_pin: u64,
+    /// The number of the log's newest pin.
+    pub(super) last_pin: Option<u64>,
+    /// [`Log::dependent_bytes`] at the owner's last count. A failed log counts as 0, because
+    /// slower producers would not help it.
+    pub dependent_bytes: u64,
+}

@@ -1,0 +1,540 @@
+//! Decides which records go into a journal, when and where they are written, and when their logs
+//! have to store them in their segments.
+//!
+//! A journal only saves time. Whenever it cannot take a log's records, the log writes them at once,
+//! and the acknowledgements wait for that write. [`Bypass`] has all reasons for this.
+//!
+//! In each turn, the owner calls [`Policy::begin_turn`], and then [`Policy::route`] for every log
+//! that has changed. The records of all logs that wait form a *group*, which is written in frames
+//! and acknowledged as a whole. The next group accumulates meanwhile.
+//!
+//! ```text
+//!       begin_group            seal_group            last write done
+//! Idle ────────────▶ Building ───────────▶ Writing ─────────────────▶ Flushing
+//!  ▲                    │ nothing in flight   │ cached, or a setback      │ flush done
+//!  └────────────────────┴─────────────────────┴───────────────────────────┘
+//! ```
+//!
+//! Invariants:
+//! - At most one group is under way.
+//! - A log learns that its records are journaled only if every operation of the group succeeded.
+//! - No frame overwrites an entry that a log still needs (see [`room`]).
+
+mod logs;
+mod room;
+mod route;
+#[cfg(test)]
+mod tests;
+
+use std::time::{Duration, Instant};
+
+pub use self::logs::{LogMut, LogTable, Usage};
+use self::room::Room;
+pub use self::route::{Bypass, Conditions, HeldMemory, Route};
+use super::{ENTRY_HEADER_BYTES, Fences, FrameHeader, Kind};
+use crate::{BLOCK_BYTES, CHUNK_SIZES, Extent, Log, LogConfig};
+
+/// The size of the largest frame. It stays in the CPU's cache between its copy, its checksum and
+/// its write.
+pub const FRAME_BYTES_MAX: usize = 256 << 10;
+/// A flush is slower when the file has grown, so a flushed journal grows by the largest write.
+const GROWTH_BYTES: u64 = CHUNK_SIZES[CHUNK_SIZES.len() - 1] as u64;
+/// One log may add 1/16 of the cached journal at a time, so that it cannot crowd out the others.
+const LARGE_WRITE_SHARE: u64 = 16;
+/// A journal counts as full when only 1/64 of it is spare. A group would probably not fit, and
+/// its records would have been copied in vain.
+const FULL_SHARE: u64 = 64;
+/// A log has to store the records that lie 1/2 of the journal back. The other half takes the new
+/// records while the disk does that.
+const OVERDUE_SHARE: u64 = 2;
+/// The copies of failed logs may take 1/2 of the free room. The rest is for headers, padding and
+/// the other logs of their group.
+const CARRY_SHARE: u64 = 2;
+/// A segment is flushed whenever 1/4 of a journal has been written behind it (see [`DeviceCache`]).
+const UNFLUSHED_SHARE: u64 = 4;
+/// Each second, this many logs are written because they have waited longest. So a quiet broker's
+/// segments are complete within a second.
+const LOGS_PER_TICK: usize = 16;
+/// With more waiting logs than this, those writes would never catch up. The logs are then left to
+/// the round of checkpoints, so that each costs one write in a minute.
+const QUIET_LOGS_MAX: u64 = 128;
+/// How long a journal is left out after it had no room or no memory for a group.
+const SHORTAGE_PAUSE: Duration = Duration::from_millis(10);
+/// How long the cached journal is left out after a failed write.
+const ERROR_PAUSE: Duration = Duration::from_secs(1);
+/// The shortest time between two searches for failed logs, each of which visits all logs.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
+
+const _: () = assert!(FRAME_BYTES_MAX as u64 + BLOCK_BYTES <= GROWTH_BYTES, "a frame is one write");
+
+/// How the owner writes a journal's frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteMode {
+    /// The shard writes each frame itself, and waits for the write.
+    Blocking,
+    /// The shard submits the writes, and they complete in any order.
+    Submitted,
+}
+
+impl WriteMode {
+    /// The mode for a journal of this kind. io_uring would wake a thread for each buffered write,
+    /// which pays only where one hanging disk must not keep the shard from its other disks.
+    pub fn of(kind: Kind, has_several_disks: bool) -> WriteMode {
+        if kind == Kind::Flushed || has_several_disks {
+            WriteMode::Submitted
+        } else {
+            WriteMode::Blocking
+        }
+    }
+}
+
+/// Where and how the owner has to write a frame.
+pub struct Placement {
+    /// The position in the journal's file.
+    pub at: u64,
+    /// The frame's header.
+    pub header: FrameHeader,
+    /// How many zeros follow the frame in the same write.
+    pub padding: usize,
+}
+
+/// What follows when an operation of a group has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Step {
+    /// Other writes are still in flight.
+    Wait,
+    /// The owner has to flush the journal, and then call [`Policy::operation_done`] again.
+    Flush,
+    /// The group has ended, and its logs were woken.
+    Ended,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Idle,
+    Building,
+    Writing,
+    Flushing,
+}
+
+/// The group that is under way, or else the last one.
+struct Group<Key> {
+    begun_at: Option<Instant>,
+    /// The room that the group's frames take.
+    bytes: u64,
+    extents: Vec<(Key, Extent)>,
+    /// The failed logs whose records are copied again, each with the number of its first new pin.
+    carried: Vec<(Key, u64)>,
+    writes_in_flight: usize,
+    /// Present if the group cannot be journaled.
+    setback: Option<Bypass>,
+}
+
+/// The time after a setback, in which the journal takes no records.
+#[derive(Clone, Copy)]
+struct Pause {
+    until: Instant,
+    reason: Bypass,
+}
+
+/// The decisions for one journal of a shard.
+pub struct Policy<T: LogTable> {
+    dir: T::Dir,
+    kind: Kind,
+    mode: WriteMode,
+    room: Room<T>,
+    /// The logs that wait for the next group.
+    waiting: Vec<T::Key>,
+    phase: Phase,
+    group: Group<T::Key>,
+    /// Why the journal takes no records in this turn.
+    closed: Option<Bypass>,
+    pause: Option<Pause>,
+    has_failed: bool,
+    /// The size of a flushed journal's file.
+    file_bytes: u64,
+    next_search: Option<Instant>,
+}
+
+impl<T: LogTable> Policy<T> {
+    /// The policy for an empty journal of `size` bytes.
+    pub fn new(dir: T::Dir, kind: Kind, mode: WriteMode, size: u64) -> Policy<T> {
+        assert!(size > 0, "a journal has room");
+        assert!(size.is_multiple_of(BLOCK_BYTES), "every lap begins at a block");
+        assert!(kind == Kind::Cached || mode == WriteMode::Submitted, "a flush must not block");
+        Policy {
+            dir,
+            kind,
+            mode,
+            room: Room::new(dir, kind, size),
+            waiting: Vec::new(),
+            phase: Phase::Idle,
+            group: Group {
+                begun_at: None,
+                bytes: 0,
+                extents: Vec::new(),
+                carried: Vec::new(),
+                writes_in_flight: 0,
+                setback: None,
+            },
+            closed: Some(Bypass::NoJournal),
+            pause: None,
+            has_failed: false,
+            file_bytes: 0,
+            next_search: None,
+        }
+    }
+
+    /// How the owner has to write the frames.
+    #[inline]
+    pub fn mode(&self) -> WriteMode {
+        self.mode
+    }
+
+    /// The bytes that cannot be reused yet.
+    pub fn used_bytes(&self) -> u64 {
+        self.room.used()
+    }
+
+    /// Whether a group has met a disk error, and no records were journaled since.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Frees room, has logs store their overdue records, and decides whether the journal takes
+    /// records in this turn.
+    #[inline]
+    pub fn begin_turn(&mut self, now: Instant, logs: &mut T, conditions: &Conditions) {
+        let drain = conditions.reason_to_drain(self.room.size());
+        let overdue = self.room.head().saturating_sub(self.room.size() / OVERDUE_SHARE);
+        self.room.release(logs);
+        self.room.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
+        self.closed = drain.or_else(|| self.lasting_setback(now));
+        if self.closed.is_none() && self.room.tail() < overdue && self.next_search <= Some(now) {
+            self.carry_failed_logs(now, logs);
+        }
+    }
+
+    #[inline]
+    fn lasting_setback(&self, now: Instant) -> Option<Bypass> {
+        // After an error, a flush may succeed although the file has lost data.
+        if self.has_failed && self.kind == Kind::Flushed {
+            return Some(Bypass::JournalFailed);
+        }
+        self.pause.filter(|pause| now < pause.until).map(|pause| pause.reason)
+    }
+
+    /// If a failed log holds the oldest pin, queues all failed logs for a new copy of their
+    /// records. If they have too many, the journal fills up and the other logs do without it.
+    fn carry_failed_logs(&mut self, now: Instant, logs: &mut T) {
+        let kind = self.kind;
+        let failed = |key| logs.log(key, kind).map(|(log, _)| log).filter(|log| log.is_failed());
+        if self.room.oldest().and_then(failed).is_none() || !self.group.carried.is_empty() {
+            return;
+        }
+        self.next_search = Some(now + SEARCH_INTERVAL);
+        let bytes = |key| failed(key).map_or(0, |log| log.dependent_bytes(kind));
+        if logs.keys_in(self.dir).map(bytes).sum::<u64>() <= self.room.free() / CARRY_SHARE {
+            let keys: Vec<_> = logs.keys_in(self.dir).filter(|key| bytes(*key) > 0).collect();
+            for key in keys {
+                self.enqueue(key, logs.log_mut(key, kind).expect("it is listed").usage);
+            }
+        }
+    }
+
+    /// Once a second: has the logs of a quiet shard complete their segments.
+    pub fn tick(&mut self, logs: &mut T) {
+        if self.room.waiting_pins() <= QUIET_LOGS_MAX {
+            self.room.demand(logs, u64::MAX, LOGS_PER_TICK);
+        }
+    }
+
+    /// Decides where a log's new records go. Those for the journal join its next group. The owner
+    /// passes the decision on to [`Log::write_behind`].
+    #[inline]
+    pub fn route(
+        &mut self,
+        key: T::Key,
+        log: &Log<T::Memory>,
+        usage: &mut Usage,
+        is_leaving: bool,
+    ) -> Route {
+        if is_leaving {
+            return Route::Segment(Bypass::LogLeaving);
+        }
+        if log.is_failed() {
+            return Route::Segment(Bypass::LogFailed);
+        }
+        let backlog = log.journal_backlog(self.kind);
+        // Even a closed journal protects the records that it has.
+        if backlog == Ok(0) {
+            return Route::Journal;
+        }
+        match backlog.and_then(|bytes| self.admit(bytes, log.config())) {
+            Ok(()) => {
+                self.enqueue(key, usage);
+                Route::Journal
+            }
+            Err(reason) => Route::Segment(reason),
+        }
+    }
+
+    /// Checks that the journal can take this many new bytes of one log.
+    #[inline]
+    fn admit(&self, bytes: u64, config: &LogConfig) -> Result<(), Bypass> {
+        let bytes_max = match self.kind {
+            Kind::Cached => self.room.size() / LARGE_WRITE_SHARE,
+            // The disk sees each byte of this journal twice, which a large write is not worth.
+            Kind::Flushed => config.gather_bytes,
+        };
+        if let Some(reason) = self.closed {
+            Err(reason)
+        } else if self.room.spare() <= self.room.size() / FULL_SHARE {
+            Err(Bypass::JournalFull)
+        } else if bytes > bytes_max {
+            Err(Bypass::LargeWrite)
+        } else {
+            Ok(())
+        }
+    }
+
+    #[inline]
+    fn enqueue(&mut self, key: T::Key, usage: &mut Usage) {
+        if !std::mem::replace(&mut usage.is_waiting, true) {
+            self.waiting.push(key);
+        }
+    }
+
+    /// When the next group may begin, unless it is empty or has to wait for the group before it.
+    #[inline]
+    pub fn deadline(&self, now: Instant, logs: &T) -> Option<Instant> {
+        if self.waiting.is_empty() || self.phase != Phase::Idle {
+            return None;
+        }
+        Some(self.group.begun_at.map_or(now, |at| at + self.room.delay(logs, self.group.bytes)))
+    }
+
+    /// Begins the next group if its time has come, and returns whether it did. The owner then calls
+    /// [`Policy::add_log`] for each of [`Policy::waiting`], and at last [`Policy::seal_group`].
+    #[inline]
+    pub fn begin_group(&mut self, now: Instant, logs: &T) -> bool {
+        let is_due = self.deadline(now, logs).is_some_and(|at| at <= now);
+        if is_due {
+            self.phase = Phase::Building;
+            self.group.begun_at = Some(now);
+            self.group.bytes = 0;
+        }
+        is_due
+    }
+
+    /// The logs of the next group, or of the group that is being built.
+    #[inline]
+    pub fn waiting(&self) -> &[T::Key] {
+        &self.waiting
+    }
+
+    /// Adds a waiting log to the group, and puts the extents into `out` that the owner has to copy
+    /// into frames. A log that the journal can no longer take is woken, and so gets another route.
+    #[inline]
+    pub fn add_log(
+        &mut self,
+        logs: &mut T,
+        fences: &mut Fences,
+        key: T::Key,
+        out: &mut Vec<Extent>,
+    ) {
+        assert_eq!(self.phase, Phase::Building);
+        assert!(out.is_empty(), "the extents of the previous log were taken");
+        let Some(LogMut { of, log, usage }) = logs.log_mut(key, self.kind) else { return };
+        assert!(usage.is_waiting, "a log joins a group once");
+        usage.is_waiting = false;
+        let is_admitted = if log.is_failed() {
+            self.closed.is_none()
+        } else {
+            log.journal_backlog(self.kind).and_then(|it| self.admit(it, log.config())).is_ok()
+        };
+        if !is_admitted {
+            return logs.wake(key);
+        }
+        if usage.last_pin.is_none() {
+            fences.note_entries(*of);
+        }
+        if log.is_failed() {
+            usage.last_pin = None;
+            self.group.carried.push((key, self.room.next_pin()));
+        }
+        log.unjournaled(self.kind, out);
+        for extent in out {
+            self.room.pin(key, usage, extent);
+            self.group.extents.push((key, extent.clone()));
+        }
+    }
+
+    /// Whether the group has had a setback, so that the owner must write no further frame.
+    #[inline]
+    pub fn has_setback(&self) -> bool {
+        self.group.setback.is_some()
+    }
+
+    /// Finds the place for a frame of `size` bytes. If there is none, the group has a setback.
+    ///
+    /// The last frame of a lap reaches past the journal's size, and the next lap leaves as many
+    /// bytes unused at the start of the file.
+    #[inline]
+    pub fn place_frame(&mut self, fences: &Fences, size: usize) -> Option<Placement> {
+        assert_eq!(self.phase, Phase::Building);
+        assert!(!self.has_setback(), "no frame follows a missing one");
+        assert!(size <= FRAME_BYTES_MAX);
+        let at = self.room.head() % self.room.size();
+        let mut end = at + size as u64;
+        // Only the last frame of a group is not full. Zeros behind it overlap no write in flight.
+        let is_last = size + ENTRY_HEADER_BYTES < FRAME_BYTES_MAX;
+        let may_pad = is_last || self.kind == Kind::Flushed || self.mode == WriteMode::Blocking;
+        if may_pad && end > at.next_multiple_of(BLOCK_BYTES) {
+            // The kernel would have to read a page that is not cached and is only partly written.
+            end = end.next_multiple_of(BLOCK_BYTES);
+        }
+        let room = if self.group.carried.is_empty() { self.room.spare() } else { self.room.free() };
+        if end - at > room {
+            self.group.setback = Some(Bypass::JournalFull);
+            return None;
+        }
+        if self.kind == Kind::Flushed && end > self.file_bytes {
+            if is_last {
+                end = (at + GROWTH_BYTES).min(self.room.size()).max(end);
+            }
+            self.file_bytes = end;
+        }
+        let header = FrameHeader {
+            sequence: self.room.head(),
+            needed_from: self.room.tail(),
+            era: fences.era(),
+        };
+        Some(Placement { at, header, padding: (end - at) as usize - size })
+    }
+
+    /// The owner has written or submitted the frame of `size` bytes that was placed last.
+    #[inline]
+    pub fn frame_issued(&mut self, size: usize) {
+        assert_eq!(self.phase, Phase::Building);
+        let span = self.kind.span(size);
+        self.room.advance(span);
+        self.group.bytes += span;
+        if self.mode == WriteMode::Submitted {
+            self.group.writes_in_flight += 1;
+        }
+    }
+
+    /// The owner has found no memory for the frame that was placed last.
+    pub fn frame_lacks_memory(&mut self) {
+        assert_eq!(self.phase, Phase::Building);
+        self.group.setback = Some(Bypass::NoMemory);
+    }
+
+    /// A write or the flush has failed. Returns whether the journal has worked until now. A
+    /// submitted operation also needs its [`Policy::operation_done`].
+    pub fn operation_failed(&mut self) -> bool {
+        assert_ne!(self.phase, Phase::Idle);
+        let earlier = self.group.setback.replace(Bypass::JournalFailed);
+        !self.has_failed && earlier != Some(Bypass::JournalFailed)
+    }
+
+    /// The group has all its frames. It ends here, unless writes are in flight.
+    #[inline]
+    pub fn seal_group(&mut self, now: Instant, logs: &mut T) {
+        assert_eq!(self.phase, Phase::Building);
+        self.waiting.clear();
+        self.room.pace(logs, self.group.bytes);
+        if self.group.writes_in_flight == 0 {
+            self.end_group(now, logs);
+        } else {
+            self.phase = Phase::Writing;
+        }
+    }
+
+    /// A submitted write or the flush has ended.
+    pub fn operation_done(&mut self, now: Instant, logs: &mut T) -> Step {
+        match self.phase {
+            Phase::Idle | Phase::Building => panic!("only a sealed group has completions"),
+            Phase::Writing => {
+                self.group.writes_in_flight -= 1;
+                if self.group.writes_in_flight > 0 {
+                    return Step::Wait;
+                }
+                if self.kind == Kind::Flushed && !self.has_setback() {
+                    self.phase = Phase::Flushing;
+                    return Step::Flush;
+                }
+            }
+            Phase::Flushing => {}
+        }
+        self.end_group(now, logs);
+        Step::Ended
+    }
+
+    fn end_group(&mut self, now: Instant, logs: &mut T) {
+        assert_eq!(self.group.writes_in_flight, 0);
+        self.phase = Phase::Idle;
+        match self.group.setback.take() {
+            None => self.confirm_group(logs),
+            Some(reason) => self.abandon_group(now, logs, reason),
+        }
+    }
+
+    /// Tells the group's logs that the journal has their records.
+    fn confirm_group(&mut self, logs: &mut T) {
+        for (key, extent) in self.group.extents.drain(..) {
+            if let Some(LogMut { log, .. }) = logs.log_mut(key, self.kind) {
+                log.journaled(self.kind, &extent);
+                self.has_failed = false;
+            }
+            logs.wake(key);
+        }
+        for (key, first_pin) in self.group.carried.drain(..) {
+            if let Some(LogMut { usage, .. }) = logs.log_mut(key, self.kind) {
+                usage.first_pin = first_pin;
+            }
+        }
+    }
+
+    /// Closes the journal for a while, so that the group's logs write their records themselves.
+    fn abandon_group(&mut self, now: Instant, logs: &mut T, reason: Bypass) {
+        for (key, _) in self.group.extents.drain(..) {
+            logs.wake(key);
+        }
+        self.group.carried.clear();
+        let is_error = reason == Bypass::JournalFailed;
+        let until = now + if is_error { ERROR_PAUSE } else { SHORTAGE_PAUSE };
+        self.has_failed |= is_error;
+        self.closed = Some(reason);
+        self.pause = Some(Pause { until, reason });
+    }
+}
+
+/// Bounds what a shard writes behind its journals between two flushes of a disk. A device with a
+/// large cache would otherwise stand still for seconds at the next roll or checkpoint, which no
+/// journal can bridge.
+#[derive(Default)]
+pub struct DeviceCache {
+    unflushed_bytes: u64,
+}
+
+impl DeviceCache {
+    /// A log writes `bytes` behind a journal of `journal_bytes`. Returns whether it has to flush.
+    #[inline]
+    pub fn note_write(&mut self, bytes: u64, journal_bytes: u64) -> bool {
+        self.unflushed_bytes += bytes;
+        let is_due = self.unflushed_bytes > journal_bytes / UNFLUSHED_SHARE;
+        if is_due {
+            self.note_flush();
+        }
+        is_due
+    }
+
+    /// Any log on the disk is flushed, which empties the device's whole cache.
+    #[inline]
+    pub fn note_flush(&mut self) {
+        self.unflushed_bytes = 0;
+    }
+}

@@ -1,0 +1,105 @@
+//! The two ways that a log's new records can take, and every reason for bypassing the journal.
+
+use crate::journal::Kind;
+
+/// Unwritten records may take 1/2 of the buffer pool. They cannot be evicted, and requests and
+/// reads need the other half.
+const HELD_MEMORY_SHARE: u64 = 2;
+
+/// The write for which the acknowledgements of a log's new records wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// The journal takes the records, and the log writes its segment later.
+    Journal,
+    /// The log writes its segment at once.
+    Segment(Bypass),
+}
+
+/// Why a log's records do not go into a journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bypass {
+    /// The journal is turned off, could not be created, or has not begun its first turn.
+    NoJournal,
+    /// The broker stops, and removes its journals once the segments have all records.
+    Stopping,
+    /// A closed log has records only in a journal. No pin keeps them from being overwritten.
+    StrandedLog,
+    /// The disk is too full for preallocation, so another process could take the space that
+    /// acknowledged records need in their segments.
+    DiskNearlyFull,
+    /// Memory was needed, and no cache had any to give.
+    NoMemory,
+    /// Unwritten records take too much of the shard's memory, or of their directory's part of it.
+    TooMuchUnwritten,
+    /// The journal has no room until older records are stored in their segments.
+    JournalFull,
+    /// The journal has met a disk error.
+    JournalFailed,
+    /// The log is about to be removed, moved or truncated, for which its segments must be complete.
+    LogLeaving,
+    /// The log has failed, and acknowledges nothing more.
+    LogFailed,
+    /// A power loss could still take the segment's file, and the replay creates no file.
+    NewSegment,
+    /// Unflushed records have left the memory, because the topic was not `synced` until now.
+    Evicted,
+    /// The log has enough records for an efficient write of its own.
+    LargeWrite,
+}
+
+/// The state of a shard and of one log directory in a turn.
+#[derive(Clone, Copy, Debug)]
+pub struct Conditions {
+    /// Whether the broker stops.
+    pub is_stopping: bool,
+    /// Whether the directory has [stranded logs](crate::journal::Fences::stranded).
+    pub has_stranded_logs: bool,
+    /// The bytes by which the disk can fill up before segments are no longer preallocated.
+    pub spare_disk_bytes: u64,
+    /// How many shards have their journals on the disk.
+    pub shards: u64,
+    /// Whether memory was needed since the last turn, and no cache had any to give.
+    pub is_short_of_memory: bool,
+    /// The shard's buffer pool.
+    pub shard_memory: HeldMemory,
+    /// The directory's part of that pool.
+    pub dir_memory: HeldMemory,
+}
+
+/// How much of a budget of memory is held by unwritten records.
+#[derive(Clone, Copy, Debug)]
+pub struct HeldMemory {
+    /// The bytes that cannot be evicted until they are written.
+    pub held_bytes: u64,
+    /// The budget.
+    pub budget_bytes: u64,
+}
+
+impl HeldMemory {
+    #[inline]
+    fn is_excessive(self) -> bool {
+        self.held_bytes > self.budget_bytes / HELD_MEMORY_SHARE
+    }
+}
+
+impl Conditions {
+    /// Why a journal of `journal_bytes` has to be emptied, if it has to.
+    #[inline]
+    pub(super) fn reason_to_drain(&self, journal_bytes: u64) -> Option<Bypass> {
+        // The files of all journals may still have to grow to their full size.
+        let growth_bytes = Kind::ALL.len() as u64 * journal_bytes * self.shards;
+        if self.is_stopping {
+            Some(Bypass::Stopping)
+        } else if self.has_stranded_logs {
+            Some(Bypass::StrandedLog)
+        } else if self.spare_disk_bytes <= growth_bytes {
+            Some(Bypass::DiskNearlyFull)
+        } else if self.is_short_of_memory {
+            Some(Bypass::NoMemory)
+        } else if self.shard_memory.is_excessive() || self.dir_memory.is_excessive() {
+            Some(Bypass::TooMuchUnwritten)
+        } else {
+            None
+        }
+    }
+}

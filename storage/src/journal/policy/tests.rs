@@ -1,0 +1,478 @@
+//! Drives a policy as a shard does, with real logs on simulated disks.
+
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
+use ringlog_wire::{TopicPartition, Uuid};
+
+use super::*;
+use crate::sim::{SimDisk, SimMemory};
+use crate::{DiskDone, DiskError, DiskErrorKind, Durability, RecoveryHint};
+
+const SIZE: u64 = 1 << 20;
+const HALF_HELD: HeldMemory = HeldMemory { held_bytes: 50, budget_bytes: 100 };
+/// The worst conditions in which a journal still takes records.
+const TOLERABLE: Conditions = Conditions {
+    is_stopping: false,
+    has_stranded_logs: false,
+    spare_disk_bytes: 6 * SIZE + 1,
+    shards: 3,
+    is_short_of_memory: false,
+    shard_memory: HALF_HELD,
+    dir_memory: HALF_HELD,
+};
+
+struct Hosted {
+    of: TopicPartition,
+    log: Log<SimMemory>,
+    usage: Usage,
+    disk: SimDisk,
+    is_woken: bool,
+}
+
+impl LogTable for Vec<Hosted> {
+    type Key = usize;
+    type Dir = ();
+    type Memory = SimMemory;
+
+    fn log(&self, key: usize, _: Kind) -> Option<(&Log<SimMemory>, &Usage)> {
+        self.get(key).map(|it| (&it.log, &it.usage))
+    }
+
+    fn log_mut(&mut self, key: usize, _: Kind) -> Option<LogMut<'_, SimMemory>> {
+        self.get_mut(key).map(|Hosted { of, log, usage, .. }| LogMut { of, log, usage })
+    }
+
+    fn keys_in(&self, (): ()) -> impl Iterator<Item = usize> {
+        0..self.len()
+    }
+
+    fn dependent_bytes(&self, (): (), _: Kind) -> u64 {
+        self.iter().map(|it| it.usage.dependent_bytes).sum()
+    }
+
+    fn wake(&mut self, key: usize) {
+        self[key].is_woken = true;
+    }
+}
+
+struct Bench {
+    policy: Policy<Vec<Hosted>>,
+    logs: Vec<Hosted>,
+    fences: Fences,
+    memory: SimMemory,
+    now: Instant,
+}
+
+impl Bench {
+    /// An open journal, and `count` logs that have stored one record each.
+    fn new(kind: Kind, count: usize) -> Bench {
+        let mut bench = Bench {
+            policy: Policy::new((), kind, WriteMode::of(kind, false), SIZE),
+            logs: Vec::new(),
+            fences: Fences::default(),
+            memory: SimMemory::new(64 << 20),
+            #[expect(clippy::disallowed_methods, reason = "only differences from it matter")]
+            now: Instant::now(),
+        };
+        for key in 0..count {
+            bench.open_log(match kind {
+                Kind::Cached => Durability::Written,
+                Kind::Flushed => Durability::Synced,
+            });
+            bench.append(key, 1);
+            bench.store(key);
+        }
+        bench.turn(Duration::ZERO);
+        bench
+    }
+
+    fn open_log(&mut self, durability: Durability) {
+        let of = TopicPartition { topic: Uuid([1; 16]), index: self.logs.len() as i32 };
+        let config = LogConfig { durability, ..LogConfig::default() };
+        let mut disk = SimDisk::new(1);
+        let hint = RecoveryHint::default();
+        let (log, _) = Log::open(&mut disk, "t-0", config, hint, of.topic).unwrap();
+        disk.attach(log.dir());
+        self.logs.push(Hosted { of, log, usage: Usage::default(), disk, is_woken: false });
+    }
+
+    fn turn(&mut self, later: Duration) {
+        self.now += later;
+        self.policy.begin_turn(self.now, &mut self.logs, &TOLERABLE);
+    }
+
+    fn append(&mut self, key: usize, value_bytes: u64) {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.push(0, None, Some(&vec![7; value_bytes as usize]), &[]);
+        let bytes = builder.finish();
+        let (batch, _) = Batch::parse(&bytes).unwrap();
+        self.logs[key].log.append(0, &mut self.memory, &batch, 0).unwrap();
+    }
+
+    fn route(&mut self, key: usize) -> Route {
+        let Hosted { log, usage, .. } = &mut self.logs[key];
+        let route = self.policy.route(key, log, usage, false);
+        log.write_behind(route == Route::Journal);
+        route
+    }
+
+    fn produce(&mut self, key: usize, value_bytes: u64) -> Route {
+        self.append(key, value_bytes);
+        self.route(key)
+    }
+
+    /// Runs the disk operations that a log asks for.
+    fn store(&mut self, key: usize) {
+        let Hosted { log, disk, .. } = &mut self.logs[key];
+        loop {
+            let mut ops = Vec::new();
+            log.take_ops(&mut ops);
+            for op in ops {
+                disk.submit(op);
+            }
+            let Some(done) = disk.step() else { return };
+            log.done(done);
+        }
+    }
+
+    fn fail_log(&mut self, key: usize) {
+        let log = &mut self.logs[key].log;
+        let mut ops = Vec::new();
+        log.catch_up();
+        log.take_ops(&mut ops);
+        for op in ops {
+            log.done(DiskDone { id: op.id, result: Err(DiskError::new(DiskErrorKind::Io)) });
+        }
+    }
+
+    /// Begins a group as soon as that is allowed, and adds the waiting logs.
+    fn begin_group(&mut self) {
+        self.now = self.now.max(self.deadline().expect("a log waits"));
+        assert!(self.policy.begin_group(self.now, &self.logs));
+        for key in self.policy.waiting.clone() {
+            self.policy.add_log(&mut self.logs, &mut self.fences, key, &mut Vec::new());
+        }
+    }
+
+    /// Writes a group whose frames have `bytes` together, and returns their places.
+    fn write(&mut self, bytes: u64) -> Vec<Placement> {
+        self.begin_group();
+        let mut places = Vec::new();
+        for start in (0..bytes as usize).step_by(FRAME_BYTES_MAX) {
+            let size = FRAME_BYTES_MAX.min(bytes as usize - start);
+            let Some(place) = self.policy.place_frame(&self.fences, size) else { break };
+            self.policy.frame_issued(size);
+            places.push(place);
+        }
+        self.seal();
+        places
+    }
+
+    /// Journals a small record in a group of `bytes`, as if other logs had added the rest.
+    fn journal(&mut self, key: usize, bytes: u64) -> Vec<Placement> {
+        assert_eq!(self.produce(key, 1), Route::Journal);
+        self.write(bytes)
+    }
+
+    fn seal(&mut self) {
+        self.policy.seal_group(self.now, &mut self.logs);
+    }
+
+    fn done(&mut self) -> Step {
+        self.policy.operation_done(self.now, &mut self.logs)
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.policy.deadline(self.now, &self.logs)
+    }
+
+    fn is_durable(&self, key: usize) -> bool {
+        self.logs[key].log.durable_offset() == self.logs[key].log.end_offset()
+    }
+
+    /// The logs that want to write their segments.
+    fn writers(&self) -> Vec<usize> {
+        (0..self.logs.len()).filter(|key| self.logs[*key].log.has_writes()).collect()
+    }
+
+    /// Asserts that log 0 was not journaled, and bypasses the journal for exactly `pause`.
+    #[track_caller]
+    fn assert_paused(&mut self, reason: Bypass, pause: Duration) {
+        let moment = Duration::from_nanos(1);
+        assert!(self.logs[0].is_woken);
+        assert!(!self.is_durable(0));
+        assert_eq!(self.route(0), Route::Segment(reason));
+        self.turn(pause - moment);
+        assert_eq!(self.route(0), Route::Segment(reason));
+        self.turn(moment);
+        assert_eq!(self.route(0), Route::Journal);
+    }
+}
+
+#[test]
+fn one_blocking_write_makes_the_records_of_all_logs_durable() {
+    let mut bench = Bench::new(Kind::Cached, 2);
+    assert_eq!(bench.deadline(), None);
+    for key in [1, 0, 1] {
+        assert_eq!(bench.produce(key, 10), Route::Journal);
+        assert!(!bench.is_durable(key));
+    }
+    assert_eq!(bench.policy.waiting(), [1, 0]);
+    bench.write(400);
+    assert!((0..2).all(|key| bench.is_durable(key) && bench.logs[key].is_woken));
+    assert!(bench.writers().is_empty());
+    assert!(bench.fences.next(bench.logs[0].of).is_some(), "a truncation now needs a fence");
+}
+
+#[test]
+fn a_flush_follows_the_last_write_and_the_next_group_waits_for_it() {
+    let mut bench = Bench::new(Kind::Flushed, 2);
+    bench.journal(0, FRAME_BYTES_MAX as u64 + 100);
+    assert_eq!(bench.produce(1, 10), Route::Journal);
+    for step in [Step::Wait, Step::Flush, Step::Ended] {
+        assert!(!bench.is_durable(0));
+        assert_eq!(bench.deadline(), None);
+        assert_eq!(bench.done(), step);
+    }
+    assert!(bench.is_durable(0));
+    assert!(!bench.is_durable(1));
+    assert_eq!(bench.deadline(), Some(bench.now));
+}
+
+#[test]
+fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flush() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    bench.policy = Policy::new((), Kind::Cached, WriteMode::of(Kind::Cached, true), SIZE);
+    assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::NoJournal));
+    bench.turn(Duration::ZERO);
+    bench.journal(0, 200);
+    assert_eq!(bench.done(), Step::Ended);
+    assert!(bench.is_durable(0));
+    assert_eq!(bench.journal(0, FRAME_BYTES_MAX as u64 + 100)[0].padding, 0);
+}
+
+#[test]
+fn bad_conditions_close_and_empty_the_journal() {
+    let excess = HeldMemory { held_bytes: 51, ..HALF_HELD };
+    for (conditions, reason) in [
+        (Conditions { is_stopping: true, ..TOLERABLE }, Bypass::Stopping),
+        (Conditions { has_stranded_logs: true, ..TOLERABLE }, Bypass::StrandedLog),
+        (Conditions { spare_disk_bytes: 6 * SIZE, ..TOLERABLE }, Bypass::DiskNearlyFull),
+        (Conditions { is_short_of_memory: true, ..TOLERABLE }, Bypass::NoMemory),
+        (Conditions { shard_memory: excess, ..TOLERABLE }, Bypass::TooMuchUnwritten),
+        (Conditions { dir_memory: excess, ..TOLERABLE }, Bypass::TooMuchUnwritten),
+    ] {
+        let mut bench = Bench::new(Kind::Cached, 1);
+        bench.journal(0, 200);
+        bench.policy.begin_turn(bench.now, &mut bench.logs, &conditions);
+        assert_eq!(bench.route(0), Route::Journal, "nobody waits for the old records");
+        assert_eq!(bench.writers(), [0], "{reason:?}");
+        assert_eq!(bench.produce(0, 1), Route::Segment(reason));
+        bench.turn(Duration::ZERO);
+        assert_eq!(bench.route(0), Route::Journal);
+    }
+}
+
+#[test]
+fn leaving_and_failed_logs_bypass_the_journal() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    bench.journal(0, 200);
+    let Hosted { log, usage, .. } = &mut bench.logs[0];
+    assert_eq!(bench.policy.route(0, log, usage, true), Route::Segment(Bypass::LogLeaving));
+    bench.fail_log(0);
+    assert_eq!(bench.route(0), Route::Segment(Bypass::LogFailed));
+}
+
+#[test]
+fn a_write_that_has_become_large_leaves_its_group() {
+    for (kind, bytes_max) in [(Kind::Cached, SIZE / 16), (Kind::Flushed, 256 << 10)] {
+        let mut bench = Bench::new(kind, 1);
+        assert_eq!(bench.produce(0, bytes_max - 100), Route::Journal);
+        assert_eq!(bench.produce(0, 100), Route::Segment(Bypass::LargeWrite));
+        bench.write(0);
+        assert!(bench.logs[0].is_woken);
+        assert!(!bench.is_durable(0));
+    }
+}
+
+#[test]
+fn the_flushed_journal_needs_a_durable_file_and_all_unflushed_bytes() {
+    let mut bench = Bench::new(Kind::Flushed, 0);
+    bench.open_log(Durability::Written);
+    assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::NewSegment));
+    bench.logs[0].log.flush();
+    bench.store(0);
+    for _ in 0..10 {
+        bench.append(0, 10_000);
+    }
+    bench.store(0);
+    assert_eq!(bench.route(0), Route::Journal);
+    bench.logs[0].log.evict(1 << 20);
+    assert_eq!(bench.route(0), Route::Segment(Bypass::Evicted));
+}
+
+#[test]
+fn a_full_journal_begins_its_next_lap_when_the_segment_is_stored() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    let full = SIZE / 64 * 59;
+    bench.journal(0, full - 8);
+    bench.journal(0, 8);
+    bench.turn(Duration::ZERO);
+    assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::JournalFull));
+    bench.store(0);
+    bench.turn(Duration::ZERO);
+    assert_eq!(bench.policy.used_bytes(), 0);
+    let places = bench.journal(0, SIZE / 2);
+    assert_eq!(places[1].at, full + FRAME_BYTES_MAX as u64 - SIZE);
+    assert_eq!(places[1].header.needed_from, full);
+}
+
+#[test]
+fn a_group_without_room_or_memory_pauses_the_journal() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    assert_eq!(bench.journal(0, SIZE).len(), 3, "the fourth frame would take the reserve");
+    bench.assert_paused(Bypass::JournalFull, SHORTAGE_PAUSE);
+    bench.begin_group();
+    bench.policy.frame_lacks_memory();
+    bench.seal();
+    bench.assert_paused(Bypass::NoMemory, SHORTAGE_PAUSE);
+    assert!(!bench.policy.has_failed());
+}
+
+#[test]
+fn the_cached_journal_recovers_from_errors_and_reports_only_the_first() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    bench.produce(0, 1);
+    for is_first in [true, false] {
+        bench.begin_group();
+        assert_eq!(bench.policy.operation_failed(), is_first);
+        bench.seal();
+        bench.assert_paused(Bypass::JournalFailed, ERROR_PAUSE);
+        assert!(bench.policy.has_failed());
+    }
+    bench.write(200);
+    assert!(!bench.policy.has_failed());
+}
+
+#[test]
+fn the_flushed_journal_stays_closed_after_a_failed_write_or_flush() {
+    for write_succeeds in [false, true] {
+        let mut bench = Bench::new(Kind::Flushed, 1);
+        bench.journal(0, 200);
+        if write_succeeds {
+            assert_eq!(bench.done(), Step::Flush);
+        }
+        assert!(bench.policy.operation_failed());
+        assert_eq!(bench.done(), Step::Ended);
+        assert!(!bench.is_durable(0));
+        bench.turn(1000 * ERROR_PAUSE);
+        assert_eq!(bench.route(0), Route::Segment(Bypass::JournalFailed));
+    }
+}
+
+#[test]
+fn padding_completes_a_new_page_or_grows_the_flushed_file() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    assert_eq!(bench.journal(0, 200)[0].padding, 4096 - 200);
+    assert_eq!(bench.journal(0, 200)[0].padding, 0);
+    let mut bench = Bench::new(Kind::Flushed, 1);
+    for written in [1 << 20, 4096] {
+        assert_eq!(bench.journal(0, 200)[0].padding, written - 200);
+        assert_eq!([bench.done(), bench.done()], [Step::Flush, Step::Ended]);
+    }
+}
+
+#[test]
+fn a_log_stores_what_lies_half_a_journal_back() {
+    let mut bench = Bench::new(Kind::Cached, 2);
+    bench.journal(0, SIZE / 2);
+    bench.turn(Duration::ZERO);
+    assert!(bench.writers().is_empty());
+    bench.journal(1, 200);
+    bench.turn(Duration::ZERO);
+    assert_eq!(bench.writers(), [0]);
+}
+
+#[test]
+fn beyond_a_quarter_the_oldest_logs_store_as_much_as_comes_in() {
+    let mut bench = Bench::new(Kind::Cached, 4);
+    for key in 0..3 {
+        bench.journal(key, 200);
+        bench.logs[key].usage.dependent_bytes = SIZE / 16;
+    }
+    bench.journal(3, SIZE / 4);
+    assert!(bench.writers().is_empty());
+    bench.logs[3].usage.dependent_bytes = SIZE / 8;
+    for writers in [&[0][..], &[0], &[0, 1]] {
+        bench.journal(3, SIZE / 32);
+        assert_eq!(bench.writers(), writers);
+    }
+}
+
+#[test]
+fn groups_are_delayed_more_and_more_beyond_five_eighths() {
+    let delay = |used, unstored| {
+        let mut bench = Bench::new(Kind::Cached, 1);
+        bench.journal(0, used - 1000);
+        bench.journal(0, 1000);
+        bench.logs[0].usage.dependent_bytes = unstored;
+        bench.produce(0, 1);
+        let delay = bench.deadline().unwrap() - bench.now;
+        assert_eq!(bench.policy.begin_group(bench.now, &bench.logs), delay.is_zero());
+        delay.as_micros()
+    };
+    assert_eq!(delay(SIZE / 8 * 5, 0), 0);
+    assert_eq!(delay(SIZE / 32 * 25, 0), 4);
+    assert_eq!(delay(SIZE / 8 * 7, 0), 16);
+    assert_eq!(delay(SIZE / 2, SIZE / 16 * 7), 16);
+    assert_eq!(delay(SIZE / 2, SIZE / 2), 250_000);
+}
+
+#[test]
+fn a_tick_has_the_oldest_logs_written_unless_too_many_wait() {
+    for (count, written) in [(128, 16), (129, 0)] {
+        let mut bench = Bench::new(Kind::Cached, count);
+        for key in 0..count {
+            bench.journal(key, 200);
+        }
+        bench.policy.tick(&mut bench.logs);
+        assert_eq!(bench.writers(), Vec::from_iter(0..written));
+    }
+}
+
+#[test]
+fn a_failed_log_frees_its_old_entries_only_when_their_copy_is_written() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    let all_but_the_reserve = SIZE / 16 * 15;
+    bench.journal(0, all_but_the_reserve);
+    bench.fail_log(0);
+    bench.turn(Duration::ZERO);
+    bench.begin_group();
+    bench.policy.operation_failed();
+    bench.seal();
+    bench.turn(ERROR_PAUSE);
+    assert_eq!(bench.policy.used_bytes(), all_but_the_reserve);
+    bench.write(200);
+    bench.turn(Duration::ZERO);
+    assert_eq!(bench.policy.used_bytes(), 200);
+}
+
+#[test]
+fn a_failed_log_with_too_many_records_holds_the_journal_until_it_leaves() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    bench.produce(0, SIZE / 32);
+    bench.write(SIZE / 16 * 15);
+    bench.fail_log(0);
+    bench.turn(Duration::ZERO);
+    assert_eq!(bench.deadline(), None);
+    bench.logs.clear();
+    bench.turn(Duration::ZERO);
+    assert_eq!(bench.policy.used_bytes(), 0);
+}
+
+#[test]
+fn a_flush_is_due_a_quarter_of_a_journal_after_the_last_one() {
+    let mut cache = DeviceCache::default();
+    assert_eq!([25, 1, 25].map(|bytes| cache.note_write(bytes, 100)), [false, true, false]);
+    cache.note_flush();
+    assert!(!cache.note_write(25, 100));
+}
