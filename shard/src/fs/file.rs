@@ -187,7 +187,7 @@ impl File {
 
     /// Writes all of `bytes`.
     pub fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()> {
-        simulated!(sim::disk::of(self.simulated(), |disk| disk.write(self.simulated(), at, bytes)));
+        simulated!(sim::disk::write_blocking(self.simulated(), at, bytes));
         self.kernel().write_all_at(bytes, at)
     }
 }

@@ -66,7 +66,10 @@ pub(crate) struct Disk {
     has_lost_writes: bool,
     /// How many flushes of a file, a directory or the volume were asked for.
     pub(super) flushes: u64,
+    /// Until then, no operation of a ring and no job of a helper ends.
     pub(super) stalled_until: Micros,
+    /// Until then, even a write into the page cache blocks.
+    pub(super) frozen_until: Micros,
     /// The current fault, the percentage of operations that it fails, and when it ends.
     pub(super) fault: Option<(DiskFault, u64, Micros)>,
     /// A limit on the total bytes of all files, and when the limit ends.
@@ -90,6 +93,13 @@ pub(crate) fn of<R>(file: OpenFile, act: impl FnOnce(&mut Disk) -> R) -> R {
     super::with(|world| act(&mut world.machine(current()).disks[file.disk]))
 }
 
+/// Writes on the calling thread. If that is a shard, a frozen disk blocks it.
+pub(crate) fn write_blocking(file: OpenFile, at: u64, bytes: &[u8]) -> io::Result<()> {
+    let until = of(file, |disk| disk.frozen_until);
+    super::with(|world| world.block_turning_shard(until));
+    of(file, |disk| disk.write(file, at, bytes))
+}
+
 impl OpenFile {
     fn check_alignment(self, at: u64, bytes: usize) {
         let is_aligned = (at as usize | bytes).is_multiple_of(BLOCK_BYTES);
@@ -109,6 +119,7 @@ impl Disk {
             has_lost_writes: false,
             flushes: 0,
             stalled_until: 0,
+            frozen_until: 0,
             fault: None,
             capacity: None,
             errors: 0,

@@ -273,8 +273,15 @@ impl MachineDisk {
         self.change(|disk| disk.fill(free_bytes, after(span)));
     }
 
-    /// File operations and helper jobs that begin from now on end only after `span`.
+    /// File operations and helper jobs that begin from now on end only after `span`. A shard
+    /// that writes by itself is blocked for as long, as on a frozen file system.
     pub fn stall(self, span: Duration) {
+        self.stall_device(span);
+        self.change(|disk| disk.frozen_until = after(span));
+    }
+
+    /// Like [`MachineDisk::stall`], but the page cache still takes a shard's own writes.
+    pub fn stall_device(self, span: Duration) {
         self.change(|disk| disk.stalled_until = after(span));
     }
 

@@ -85,6 +85,8 @@ struct World {
     machines: Vec<machine::State>,
     /// All shards that were ever started; `None` for those that have ended.
     shards: Vec<Option<process::ShardState>>,
+    /// The shard that is taking its turn.
+    turning: Option<usize>,
     net: net::Network,
     tasks: task::Tasks,
 }
@@ -142,6 +144,7 @@ pub fn run(seed: u64, main: impl Future<Output = ()> + 'static) -> Trace {
         trace: Trace::default(),
         machines: Vec::new(),
         shards: Vec::new(),
+        turning: None,
         tasks: task::Tasks::default(),
     };
     assert!(WORLD.replace(Some(world)).is_none(), "a thread runs one simulation at a time");

@@ -55,6 +55,8 @@ pub(super) struct ShardState {
     /// The key of the event that ends the shard's sleep.
     timer: Option<(Micros, u64)>,
     pub(super) stalled_until: Micros,
+    /// When the blocking call of the shard's last turn returns.
+    pub(super) blocked_until: Micros,
 }
 
 /// Implements [`crate::run`] for a simulated process.
@@ -112,6 +114,7 @@ impl World {
             has_turn_scheduled: false,
             timer: None,
             stalled_until: 0,
+            blocked_until: 0,
         }));
         index
     }
@@ -125,8 +128,18 @@ impl World {
         let Some(state) = &mut self.shards[index] else { return };
         if !std::mem::replace(&mut state.has_turn_scheduled, true) {
             let latency = self.random.latency(self.machines[state.machine.0].turn_latency);
-            let time = state.stalled_until.max(NOW.get()) + latency;
+            let time = state.stalled_until.max(state.blocked_until).max(NOW.get()) + latency;
             self.at(time, move || take_turn(index));
+        }
+    }
+
+    /// If a shard is taking its turn, its current call blocks until `time`. A turn cannot be
+    /// suspended, so it runs to its end, but its sends and the next turn wait. Its messages to
+    /// other threads do not.
+    pub(super) fn block_turning_shard(&mut self, time: Micros) {
+        if let Some(index) = self.turning {
+            let state = self.shard(index);
+            state.blocked_until = state.blocked_until.max(time);
         }
     }
 
@@ -157,11 +170,18 @@ fn take_turn(index: usize) {
     let found = with(|world| {
         let state = world.shards[index].as_mut()?;
         state.has_turn_scheduled = false;
+        if state.blocked_until > NOW.get() {
+            // This turn was scheduled before the shard blocked.
+            world.wake_shard(index);
+            return None;
+        }
         Some((state.machine, state.shard.clone()?))
     });
     let Some((machine, shard)) = found else { return };
     machine.execute(move || {
+        with(|world| world.turning = Some(index));
         let turn = shard.borrow_mut().turn();
+        with(|world| world.turning = None);
         match turn {
             Turn::Busy => with(|world| world.wake_shard(index)),
             Turn::Stop => drop(with(|world| world.remove_shard(index))),

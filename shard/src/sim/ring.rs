@@ -188,12 +188,22 @@ impl Ring {
     }
 
     pub(crate) fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool) {
-        with(|world| {
-            // A process that crashed earlier in this turn sends nothing more.
-            if world.machine(current()).disks[0].crashed().is_none() {
-                world.net.sockets[fd as SocketId].sender =
-                    Some((self.owner(conn), batch, zero_copy));
+        let owner = self.owner(conn);
+        let machine = current();
+        let send = move |world: &mut World| {
+            // A process that has crashed, even earlier in this turn, sends nothing more.
+            let has_crashed = world.machine(machine).disks[0].crashed().is_some();
+            if !has_crashed && world.shards[owner.shard].is_some() {
+                world.net.sockets[fd as SocketId].sender = Some((owner, batch, zero_copy));
                 world.continue_send(fd as SocketId);
+            }
+        };
+        with(|world| {
+            let blocked_until = world.shard(owner.shard).blocked_until;
+            if blocked_until > NOW.get() {
+                world.at(blocked_until, move || with(send));
+            } else {
+                send(world);
             }
         });
     }

@@ -176,7 +176,7 @@ fn the_replay_does_not_bring_truncated_records_back() {
 }
 
 #[test]
-fn a_stalled_disk_holds_up_acknowledgements_only_without_a_journal() {
+fn a_stalled_device_holds_up_acknowledgements_only_without_a_journal() {
     for (io, waits) in [(Io::Auto, false), (Io::Direct, true)] {
         tell(ALONE, async move |story| {
             story.stop(1).await;
@@ -184,8 +184,33 @@ fn a_stalled_disk_holds_up_acknowledgements_only_without_a_journal() {
             story.start(1).await;
             story.create_topic("orders", 1, &[1], &[]).await;
             story.produce("orders", "first").await;
-            story.broker(1).machine.stall_disk(seconds(2));
+            story.broker(1).machine.disk(0).stall_device(seconds(2));
             assert_eq!(story.produce("orders", &"x".repeat(500_000)).await > seconds(1), waits);
+        });
+    }
+}
+
+#[test]
+fn a_stalled_write_to_the_journal_blocks_its_shard_unless_there_are_several_disks() {
+    for disks in [1, 2] {
+        tell(Setup { disks, ..ALONE }, async move |story| {
+            story.create_topic("orders", 1, &[1], &[]).await;
+            story.produce("orders", "first").await;
+            for disk in 0..disks {
+                story.broker(1).machine.disk(disk).stall(seconds(2));
+            }
+            let (report, delays) = std::sync::mpsc::channel();
+            let mut bystander = story.connect(1);
+            sim::spawn(async move {
+                sim::sleep(Duration::from_millis(500)).await;
+                let began = sim::elapsed();
+                bystander.list_offset("orders", 0, -1).await.expect("it needs no disk");
+                report.send(sim::elapsed() - began).expect("the story waits");
+            });
+            assert!(story.produce("orders", "second").await >= seconds(2));
+            sim::sleep(seconds(1)).await;
+            assert_eq!(delays.try_recv().expect("it was answered") > seconds(1), disks == 1);
+            assert_eq!(story.consume("orders", 0).await, ["first", "second"]);
         });
     }
 }
