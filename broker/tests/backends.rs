@@ -58,7 +58,7 @@ fn assert_has_records(client: &mut Client, topic: &Topic, partition: i32, count:
 fn acknowledged_records_survive_a_kill_on_epoll() {
     for flags in [
         "--io-backend epoll --shards 2 --memory 128M --set log.segment.bytes=1048576",
-        "--io-backend epoll --shards 2 --memory 128M --io direct --durability synced",
+        "--io-backend epoll --shards 2 --memory 128M --durability synced",
         "--io-backend epoll --shards 1 --memory 64M --io buffered --fetch-path zerocopy",
     ] {
         let mut broker = launch(flags);

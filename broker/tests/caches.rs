@@ -3,7 +3,6 @@
 
 use std::ops::Range;
 
-use ringlog_config::Io;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{self, FetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
@@ -17,7 +16,7 @@ use crate::deleting::delete;
 const BATCH_BYTES: usize = 1_000_000;
 
 fn start(options: Options) -> (Broker, Client) {
-    let broker = Broker::start_with(Options { http: "127.0.0.1:0", io: Io::Direct, ..options });
+    let broker = Broker::start_with(Options { http: "127.0.0.1:0", has_journal: false, ..options });
     let client = broker.client();
     (broker, client)
 }

@@ -378,7 +378,7 @@ fn an_open_log_takes_other_settings() {
     send(&mut client, 4);
     let rolled = eventually("a roll", || Some(segments(&broker, &topic)).filter(|n| *n > 1));
     assert_eq!(rolled, 3, "5, then 3 of 300,000 bytes, then 1");
-    for durability in ["synced", "memory", "synced", "written"] {
+    for durability in ["synced", "written", "synced", "written"] {
         set(&mut client, TOPIC, "t", &[&format!("ringlog.durability={durability}")]);
         send(&mut client, 2);
     }

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ringlog_client::requests;
-use ringlog_config::Io;
 use ringlog_testkit::http;
 use ringlog_testkit::process::run;
 use ringlog_wire::ErrorCode;
@@ -270,14 +269,14 @@ fn a_full_disk_stops_producers_and_nothing_else() {
     drop(mount);
 }
 
-/// With `durability=memory`, consumers can read records that are not written yet and may be lost. A
-/// record that reuses a lost record's offset must have a different leader epoch.
+/// Consumers can read records that are only in the journal. No other record may take the place of
+/// such a record when its segment cannot be written.
 #[test]
 #[ignore = "needs root and a loop device"]
-fn a_full_disk_under_memory_gives_no_offset_out_twice_in_one_epoch() {
+fn a_full_disk_gives_no_offset_out_twice_in_one_epoch() {
     let mount = Mount::new(192, &[]);
     let filler = mount.at.join("filler");
-    let set = vec!["log.segment.bytes=4194304", "ringlog.durability=memory", KEEP];
+    let set = vec!["log.segment.bytes=4194304", KEEP];
     let broker =
         Broker::start_on(Dir::at(mount.at.join("data")), Options { set, ..Options::default() });
     let mut client = broker.client();
@@ -452,8 +451,8 @@ pub fn commit_offset(client: &mut Client, topic: &Topic) {
 #[ignore = "needs root and a loop device"]
 fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
     let mount = Mount::new(192, &[]);
-    // With `io = auto`, a write to the frozen file system could block the shard's own thread.
-    let options = Options { http: "127.0.0.1:0", io: Io::Direct, ..Options::default() };
+    // With a journal, a write to the frozen file system could block the shard's own thread.
+    let options = Options { http: "127.0.0.1:0", has_journal: false, ..Options::default() };
     let broker = Broker::start_on(Dir::at(mount.at.join("data")), options);
     let mut clients = [broker.client(), broker.client(), broker.client()];
     let topic = clients[0].create("topic", 1);
@@ -534,7 +533,7 @@ fn producers_wait_for_the_memory_of_another_shard() {
     // Together these requests need more memory than one shard has.
     const REQUESTS: usize = 45;
     let mount = Mount::new(256, &[]);
-    let flags = "--shards 2 --memory 64M --io direct";
+    let flags = "--shards 2 --memory 64M --journal-size 0";
     let data = Some(mount.at.join("data"));
     let broker = Launch { flags, data, ..Launch::default() }.start();
     let mut client = broker.client();

@@ -7,7 +7,6 @@ use std::io::Write;
 use std::thread::sleep;
 use std::time::Duration;
 
-use ringlog_config::Io;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::BatchOptions;
@@ -50,8 +49,8 @@ fn check(client: &mut Client, topic: &Topic, index: i32, sent: &[Vec<u8>]) {
 
 #[test]
 fn large_batches_come_in_any_pieces() {
-    for io in [Io::Auto, Io::Direct] {
-        let broker = Broker::start_with(Options { io, ..Options::default() });
+    for has_journal in [true, false] {
+        let broker = Broker::start_with(Options { has_journal, ..Options::default() });
         let mut client = broker.client();
         let topic = client.create("t", 1);
         let mut sent = Vec::new();

@@ -190,6 +190,21 @@ fn an_error_names_the_line_the_variable_or_the_flag_that_gave_the_value() {
 }
 
 #[test]
+fn a_retired_value_is_refused_with_advice_wherever_it_is_given() {
+    let dir = Dir::fresh();
+    for (long, value, advice) in
+        [("io", "direct", "--journal-size 0"), ("durability", "memory", "`memory` is retired")]
+    {
+        let variable = format!("RINGLOG_{}", long.to_uppercase());
+        assert_fails_with(&mut with_file(&dir, &format!("{long} = '{value}'"), &[]), advice);
+        assert_fails_with(&mut with_file(&dir, "", &[&format!("--{long}={value}")]), advice);
+        assert_fails_with(with_file(&dir, "", &[]).env(variable, value), advice);
+    }
+    let setting = ["--set", "ringlog.durability=memory"];
+    assert_fails_with(&mut with_file(&dir, "", &setting), "`memory` is retired");
+}
+
+#[test]
 fn an_unwritable_data_directory_gets_the_advice_of_check() {
     let dir = Dir::fresh();
     // Not even root can create a directory in `/sys`.

@@ -2,7 +2,6 @@
 //! read back unchanged. With `io = direct`, more logs write at the same time than the disk
 //! scheduler admits.
 
-use ringlog_config::Io;
 use ringlog_wire::api::produce::{self, PartitionProduceData, ProduceRequest, ProduceResponse};
 
 use crate::common::client::{Client, Topic, fetch_request, produce_request};
@@ -131,7 +130,7 @@ fn shortest(client: &mut Client, topic: &Topic) -> i64 {
 
 #[test]
 fn logs_that_wait_for_the_disk_all_have_their_turn() {
-    let mut broker = Broker::start_with(Options { io: Io::Direct, ..Options::default() });
+    let mut broker = Broker::start_with(Options { has_journal: false, ..Options::default() });
     let mut client = broker.client();
     let topic = client.create("stays", LOGS);
     let mut n = 0;

@@ -5,8 +5,6 @@ use crate::ops::BLOCK_BYTES;
 /// When a batch counts as durable. The variants are ordered from weakest to strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Durability {
-    /// The batch is durable as soon as it is in the log's buffers.
-    Memory,
     /// The batch is durable once its write has completed, so it survives a process crash.
     #[default]
     Written,

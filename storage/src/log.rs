@@ -192,7 +192,6 @@ impl<M: Memory> Log<M> {
     /// All records below this offset have the configured durability and may be acknowledged.
     pub fn durable_offset(&self) -> i64 {
         let durable = match self.config.durability {
-            Durability::Memory => self.end,
             Durability::Written => self.written,
             Durability::Synced => self.contiguous(Writer::synced_offset),
         };

@@ -7,6 +7,7 @@ use toml::de::{DeTable, DeValue, Deserializer};
 
 use crate::flags::Flags;
 use crate::origin::{Level, Origin, Origins, Report, Setting, WrittenFor};
+use crate::retired_option;
 
 /// What a file gives.
 #[derive(Default)]
@@ -48,6 +49,8 @@ pub(crate) fn parse(path: &str, text: &str, report: &mut Report) -> File {
                     None => report.problem(place, lacks_equals_sign(&line)),
                 }
             }
+        } else if let Some(advice) = retired_option(&key, &source.setting_value(value)) {
+            report.problem(format!("{place}: {key}"), advice);
         } else if Flags::has_option(&key) {
             // Each option is read from a table of its own, so that one error hides no other.
             let mut alone = DeTable::new();
@@ -189,7 +192,7 @@ mod tests {
     fn a_bad_value_is_told_with_its_line() {
         assert_refused("set = [\n'num.partitions=1',\n'x.y']", "my.toml:3: ", "x.y");
         assert_refused("\nset = 'num.partitions=1'", "my.toml:2: set: ", "sequence");
-        assert_refused("\nio = 'fast'", "my.toml:2: io: ", "`direct`");
+        assert_refused("\nio = 'fast'", "my.toml:2: io: ", "`buffered`");
         assert_refused("\nmemory = 4G", "my.toml:2: memory: ", "quoted");
     }
 

@@ -4,15 +4,26 @@
 use std::path::PathBuf;
 
 use clap::{Args, Command, ValueEnum};
+use ringlog_metadata::config_value::MEMORY_IS_RETIRED;
 use ringlog_shard::Backend;
 use serde::Deserialize;
+
+/// What to tell an operator who gives the option `--long` a `value` that only earlier versions had.
+pub fn retired_option(long: &str, value: &str) -> Option<&'static str> {
+    match (long, value) {
+        ("durability", "memory") => Some(MEMORY_IS_RETIRED),
+        ("io", "direct") => Some(
+            "`direct` is retired, because segments get direct I/O by default. Remove this option. \
+             If acknowledgements must also wait for the disk, add --journal-size 0",
+        ),
+        _ => None,
+    }
+}
 
 /// When a record counts as acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DurabilityFlag {
-    /// The record is in the broker's memory. It is lost if the process crashes.
-    Memory,
     /// The record has been written. It survives a crash of the process, but not a power loss.
     Written,
     /// The record has been flushed to the disk. It survives a power loss.
@@ -28,7 +39,6 @@ impl DurabilityFlag {
     /// The name on the command line and in `ringlog.durability`.
     pub fn name(self) -> &'static str {
         match self {
-            DurabilityFlag::Memory => "memory",
             DurabilityFlag::Written => "written",
             DurabilityFlag::Synced => "synced",
         }
@@ -39,10 +49,9 @@ impl DurabilityFlag {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Io {
-    /// Bypass the page cache for segments, and use it for the journal.
+    /// Use direct I/O for segments where the file system has it, and the page cache for the
+    /// journal.
     Auto,
-    /// Always bypass the page cache (O_DIRECT).
-    Direct,
     /// Always use the page cache. This suits file systems without O_DIRECT.
     Buffered,
 }

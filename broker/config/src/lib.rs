@@ -48,6 +48,7 @@ use self::error::invalid;
 pub use self::error::{ConfigError, InvalidValue};
 pub use self::flags::{
     ConsoleFlag, DurabilityFlag, FetchPath, Flags, Io, IoBackend, LogFormat, Replication,
+    retired_option,
 };
 pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen};
 pub use self::ids::random_uuid;
@@ -504,11 +505,7 @@ impl Config {
 
     /// The settings of a log of `topic`.
     pub fn log_config(&self, sources: ConfigSources<'_>, topic: &str) -> LogConfig {
-        let mut config = rules::log_config(sources, &self.defaults, topic);
-        if !self.is_single_node() {
-            // Other replicas rely on what this one has sent or acknowledged, also after `kill -9`.
-            config.durability = config.durability.max(ringlog_storage::Durability::Written);
-        }
+        let config = rules::log_config(sources, &self.defaults, topic);
         // While a shard runs, its account has a lower limit for all of its logs together.
         LogConfig { producers_max: self.memory_per_shard as usize / 4 / PRODUCER_BYTES, ..config }
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use crate::config_value::{
     CODECS, DURABILITIES, INT_MAX, Kind, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
-    VALIDATIONS, check_size, check_value, trim,
+    VALIDATIONS, check_size, check_value, retired, trim,
 };
 use crate::unused_config;
 
@@ -402,7 +402,10 @@ pub fn check(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), Strin
     check_unknown(configs, asked)?;
     for (name, value) in configs {
         check_size(value)?;
-        check_one(name, value)?;
+        // A value that an earlier version has stored must not prevent other changes.
+        if retired(name, value).is_none() || asked.contains(name) {
+            check_one(name, value)?;
+        }
     }
     Ok(())
 }

@@ -95,9 +95,8 @@ const TOPICS: &[(&str, &str)] = &[
      "With cleanup.policy=delete, a segment is deleted when its newest record is older than this, \
       in milliseconds. The value -1 means no limit."),
     ("ringlog.durability",
-     "How safely a record is stored before the broker acknowledges it: memory (lost if the \
-      process crashes), written (survives a crash of the process) or synced (survives a power \
-      loss)."),
+     "How safely a record is stored before the broker acknowledges it: written (survives a \
+      crash of the process) or synced (survives a power loss)."),
     ("ringlog.validation",
      "How thoroughly the broker checks a compressed batch. With records, it decompresses the \
       batch and checks every record. With header, it trusts the producer's records."),

@@ -24,7 +24,10 @@ pub const TIMESTAMPS: &[&str] = &["CreateTime", "LogAppendTime"];
 /// Valid values of `ringlog.validation`.
 pub const VALIDATIONS: &[&str] = &["records", "header"];
 /// Valid values of `ringlog.durability`.
-pub const DURABILITIES: &[&str] = &["memory", "written", "synced"];
+pub const DURABILITIES: &[&str] = &["written", "synced"];
+/// What users are told about the durability `memory` of version 0.2.0.
+pub const MEMORY_IS_RETIRED: &str =
+    "`memory` is retired, and every record is now at least `written`. Remove this setting";
 
 /// The type and valid values of a setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -71,12 +74,21 @@ pub fn is_true(value: &str) -> bool {
     trim(value).eq_ignore_ascii_case("true")
 }
 
+/// What to tell the user, if only earlier versions accepted this value of a topic's or a broker's
+/// setting. A metadata log may still hold it.
+pub fn retired(name: &str, value: &str) -> Option<&'static str> {
+    (name == "ringlog.durability" && trim(value) == "memory").then_some(MEMORY_IS_RETIRED)
+}
+
 /// Validates a value of the setting `name`. The error is a message for the user.
 pub fn check_value(name: &str, kind: Kind, value: &str) -> Result<(), String> {
     let refuse = |value: &str, why: &str| {
         Err(format!("Invalid value {value} for configuration {name}: {why}"))
     };
     let trimmed = trim(value);
+    if let Some(advice) = retired(name, value) {
+        return refuse(trimmed, advice);
+    }
     match kind {
         Kind::Int(low, high) => match trimmed.parse::<i32>() {
             Err(_) => refuse(value, "Not a number of type INT"),

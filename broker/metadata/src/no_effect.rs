@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::config_value::retired;
 use crate::delta::Delta;
 use crate::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use crate::internal_topics::Kind;
@@ -70,7 +71,7 @@ pub fn warnings(delta: &Delta) -> Vec<String> {
                 RESOURCE_BROKER => ("broker", of_broker(name)),
                 _ => continue,
             };
-            let Some(reason) = reason else { continue };
+            let Some(reason) = reason.or(retired(name, value)) else { continue };
             let name = name.escape_debug();
             by_reason.entry(reason).or_default().push(match resource.as_str() {
                 "" => format!("{name} of every {noun}"),

@@ -169,7 +169,6 @@ impl Values<'_> {
 
 fn durability_of(value: &str) -> Durability {
     match value {
-        "memory" => Durability::Memory,
         "synced" => Durability::Synced,
         _ => Durability::Written,
     }
@@ -347,7 +346,8 @@ mod tests {
             ("__consumer_offsets", durability, "memory"),
         ]);
         let of = |topic| config_of(&image, topic).durability;
-        assert_eq!((of("careful"), of("careless")), (Durability::Synced, Durability::Memory));
+        assert_eq!(of("careful"), Durability::Synced);
+        assert_eq!(of("careless"), Durability::Written, "in place of the retired level");
         assert_eq!(of("other"), Durability::Written);
         let coordinators = ["__transaction_state", "__consumer_offsets"];
         assert_eq!(coordinators.map(of), [Durability::Synced; 2]);

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use ringlog_metadata::TopicPartition;
 use ringlog_shard::Pipe;
 use ringlog_wire::Address;
 use ringlog_wire::records::PartitionChangeRecord;
@@ -14,8 +13,6 @@ use ringlog_wire::records::PartitionChangeRecord;
 pub enum BrokerMessage {
     /// Serve this connection like one of the controller listener.
     Connect(Pipe),
-    /// Give a partition a new leader epoch, if this node still leads it in the given one.
-    LeadAgain(TopicPartition, i32),
     /// Write this change without checking any rule of elections. Only tests send it.
     ChangePartition(Box<PartitionChangeRecord>),
     /// The broker has left. Hand the quorum's leadership over, and end the thread.

@@ -280,12 +280,6 @@ impl<M: Memory> Partition<M> {
         if self.is_leader() { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }
 
-    /// Whether this leader has let consumers read records that are not written, which only a single
-    /// node does. If the log then fails, their offsets may be reused only in a new leader epoch.
-    pub fn has_exposed_unwritten(&self) -> bool {
-        self.is_leader() && self.log.written_offset() < self.high_watermark
-    }
-
     /// Applies changed topic settings.
     pub fn reconfigure(&mut self, rules: TopicRules, config: LogConfig) {
         self.rules = rules;

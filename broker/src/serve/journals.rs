@@ -318,8 +318,7 @@ pub(super) fn create(data: &DataDir, config: &Config) -> Vec<(Name, File)> {
     }
     let salt = u128::from_be_bytes(random_uuid().0) as u64;
     let of_shard = |shard| Kind::ALL.map(|kind| Name { shard, salt, kind });
-    let mut names: Vec<_> = (0..config.shards).flat_map(of_shard).collect();
-    names.retain(|name| name.kind == Kind::Flushed || config.io != Io::Direct);
+    let names: Vec<_> = (0..config.shards).flat_map(of_shard).collect();
     let open = |name: &Name| {
         if name.kind == Kind::Cached || config.io == Io::Buffered {
             data.open_buffered(name.path(), OpenMode::Write)

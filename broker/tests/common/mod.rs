@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 pub use client::Client;
 use ringlog_broker::serve::{self, Clocks, Server};
-use ringlog_config::{Config, Flags, Io, Machine};
+use ringlog_config::{Config, Flags, Machine};
 pub use ringlog_testkit::{TemporaryFolder as Dir, free_ports, now_ms};
 
 /// How long a test waits for anything before it fails. The timeout is meant to detect hangs, and is
@@ -43,7 +43,7 @@ pub struct Options {
     pub memory: &'static str,
     pub set: Vec<&'static str>,
     pub http: &'static str,
-    pub io: Io,
+    pub has_journal: bool,
     /// The address of a controller listener, which makes the node a cluster with 1 voter.
     pub controller: Option<SocketAddr>,
 }
@@ -55,7 +55,7 @@ impl Default for Options {
             memory: "64M",
             set: Vec::new(),
             http: "none",
-            io: Io::Auto,
+            has_journal: true,
             controller: None,
         }
     }
@@ -200,7 +200,7 @@ fn resolve(path: &Path, options: &Options) -> Config {
         cpus: Some("none".into()),
         http_listen: Some(options.http.into()),
         memory: (!options.memory.is_empty()).then(|| options.memory.into()),
-        io: Some(options.io),
+        journal_size: (!options.has_journal).then(|| "0".into()),
         node_id: options.controller.map(|_| 1),
         voters: options.controller.map(|address| format!("1@{address}")),
         set: [NO_RETENTION_CHECK].iter().chain(&options.set).map(|line| line.to_string()).collect(),

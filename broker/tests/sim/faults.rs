@@ -60,10 +60,6 @@ pub async fn inject(node: &Node) {
             ![Fault::Crash(Crash::PowerLoss), Fault::Disk(DiskFault::Flush)].contains(it)
         });
     }
-    // Favour write faults here: only with the rare `memory` durability can they lose consumed data.
-    if node.history.borrow().durability == Durability::Memory && random.percent(50) {
-        faults = vec![Fault::Disk(DiskFault::Write), Fault::Reset];
-    }
     if node.disks > 1 && random.percent(30) {
         faults.push(Fault::AbsentDisk);
     }
@@ -152,6 +148,6 @@ async fn run_without(node: &Node, disk: usize, span: Duration) {
     }
     node.broker.machine.disk(disk).set_mounted(true);
     // This entry allows reads to fail, but does not allow any data loss.
-    let errors = Loss { span: began..sim::elapsed(), survives: Durability::Memory };
+    let errors = Loss { span: began..sim::elapsed(), survives: Durability::Written };
     node.history.borrow_mut().losses.push(errors);
 }

@@ -40,8 +40,7 @@ impl Node {
         let broker = Broker::new(1);
         let mut random = sim::random();
         let (flag, durability) = match random.range(0..10) {
-            0 => (DurabilityFlag::Memory, Durability::Memory),
-            1..5 => (DurabilityFlag::Written, Durability::Written),
+            0..5 => (DurabilityFlag::Written, Durability::Written),
             _ => (DurabilityFlag::Synced, Durability::Synced),
         };
         let retention_ms = random.percent(30).then(|| random.pick(&[2000, 15_000]));
@@ -69,8 +68,8 @@ impl Node {
         let mut flags = Flags {
             listen: Some(format!("{}:{PORT}", broker.machine.ip())),
             durability: Some(flag),
-            io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
-            journal_size: Some(random.pick(&["64K", "64K", "256K", "8M"]).into()),
+            io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Auto, Io::Buffered])),
+            journal_size: Some(random.pick(&["0", "64K", "64K", "256K", "8M"]).into()),
             http_listen: Some("none".into()),
             set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),
             ..Flags::default()

@@ -317,7 +317,7 @@ async fn strike(cluster: &Rc<Nodes>, kind: u64, running: &Rc<()>) {
 async fn fail_disk(cluster: &Nodes, node: &Broker, span: Duration, random: &mut Random) {
     // This entry allows reads to fail, but does not allow any data loss.
     let until = sim::elapsed() + span + Duration::from_secs(15);
-    let errors = Loss { span: sim::elapsed()..until, survives: Durability::Memory };
+    let errors = Loss { span: sim::elapsed()..until, survives: Durability::Written };
     cluster.history.borrow_mut().losses.push(errors);
     let fault = random.pick(&[DiskFault::Write, DiskFault::NoSpace, DiskFault::Read]);
     node.machine.fail_disk(fault, random.pick(&[5, 100]), span);

@@ -54,7 +54,7 @@ impl<M: Memory> Log<M> {
     /// The kind of journal that gives this log's records their durability.
     pub fn journal_kind(&self) -> Kind {
         match self.config.durability {
-            Durability::Memory | Durability::Written => Kind::Cached,
+            Durability::Written => Kind::Cached,
             Durability::Synced => Kind::Flushed,
         }
     }

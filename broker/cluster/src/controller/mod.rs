@@ -236,9 +236,6 @@ impl ControllerThread {
                     None => self.requests.inbound.accept_own(core, conn),
                 }
             }
-            BrokerMessage::LeadAgain(of, epoch) => {
-                self.node.decide(now_ms, |it, out| it.lead_again(now_ms, of, epoch, out));
-            }
             BrokerMessage::ChangePartition(change) => {
                 self.node.decide(now_ms, |it, out| it.change_partition(now_ms, *change, out));
             }

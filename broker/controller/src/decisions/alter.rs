@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use ringlog_metadata::cluster::balance;
 use ringlog_metadata::cluster::directories::CORDONED;
-use ringlog_metadata::config_value::{list_items, trim};
+use ringlog_metadata::config_value::{list_items, retired, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_metadata::{
@@ -328,10 +328,14 @@ pub fn check_cordon_support(image: &Image, resource: &ResourceChange) -> Result<
 }
 
 /// The configs that need a check. Another version of Kafka may have stored some that are unknown
-/// here. They stay as they are, and must not prevent other changes.
+/// here, and an earlier Ringlog a value that is retired. They stay as they are, and must not
+/// prevent other changes.
 fn without_inherited(next: &Configs, existing: &Configs, is_known: fn(&str) -> bool) -> Configs {
     let mut checked = next.clone();
-    checked.retain(|name, value| is_known(name) || existing.get(name) != Some(value));
+    checked.retain(|name, value| {
+        let is_current = is_known(name) && retired(name, value).is_none();
+        is_current || existing.get(name) != Some(value)
+    });
     checked
 }
 

@@ -15,7 +15,7 @@ use ringlog_metadata::fold::Fold;
 use ringlog_metadata::image::{BrokerImage, Image, Position};
 use ringlog_metadata::quota::{Mutations, Window};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
-use ringlog_metadata::{TopicPartition, batches, bootstrap};
+use ringlog_metadata::{batches, bootstrap};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::{
     AbortTransactionRecord, ControlRecord, MetadataRecord, PartitionChangeRecord, ProducerIdsRecord,
@@ -153,28 +153,6 @@ impl Controller {
             .get(&id)
             .filter(|it| it.epoch == epoch)
             .ok_or(ErrorCode::StaleBrokerEpoch)
-    }
-
-    /// Starts a new leader epoch for a partition that this node leads in `leader_epoch`, and whose
-    /// log has lost records. Consumers that have read those records then detect the truncation.
-    pub fn lead_again(
-        &mut self,
-        now_ms: i64,
-        TopicPartition { topic, index }: TopicPartition,
-        leader_epoch: i32,
-        out: &mut Batches,
-    ) {
-        let leader = self.node.id;
-        let known = self.image().partition(topic, index);
-        if known.is_some_and(|it| (it.leader, it.leader_epoch) == (leader, leader_epoch)) {
-            let change = PartitionChangeRecord {
-                topic_id: topic,
-                partition_id: index,
-                leader,
-                ..Default::default()
-            };
-            self.change_partition(now_ms, change, out);
-        }
     }
 
     /// Writes a partition change that the caller has decided. A change that does not apply to the

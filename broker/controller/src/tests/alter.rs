@@ -388,6 +388,27 @@ fn a_setting_of_another_kafka_version_prevents_no_other_change() {
 }
 
 #[test]
+fn a_retired_value_cannot_be_set_and_a_stored_one_prevents_no_other_change() {
+    for (kind, name, other) in
+        [(RESOURCE_TOPIC, "t1", "retention.ms=5"), (RESOURCE_BROKER, "1", "log.retention.ms=5")]
+    {
+        let mut controller = with_topics();
+        let request = ask(vec![resource(kind, name, &["ringlog.durability=memory"])]);
+        let (results, _) = alter(&mut controller, &request);
+        assert!(format!("{results:?}").contains("`memory` is retired"), "{results:?}");
+        let record = ConfigRecord {
+            resource_type: kind,
+            resource_name: name.into(),
+            name: "ringlog.durability".into(),
+            value: Some("memory".into()),
+        };
+        controller.append_split(NOW_MS, vec![record.into()], &mut Batches::new());
+        assert_eq!(changed(&mut controller, kind, name, &[other]).len(), 1);
+        assert_eq!(changed(&mut controller, kind, name, &["-ringlog.durability"]).len(), 1);
+    }
+}
+
+#[test]
 fn a_cordon_can_only_be_removed_below_its_metadata_version() {
     let mut controller = with_topics();
     changed(&mut controller, RESOURCE_BROKER, "1", &["cordoned.log.dirs=/a"]);

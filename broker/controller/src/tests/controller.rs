@@ -1,6 +1,5 @@
 //! The controller and the broker of its own process, on a new log and after a crash.
 
-use ringlog_metadata::TopicPartition;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 
@@ -87,15 +86,6 @@ fn the_own_brokers_session_never_expires_and_no_other_process_takes_its_id() {
     };
     let refused = controller.register_broker(NOW_MS, other, &mut out);
     assert_eq!(refused, Err(ErrorCode::DuplicateBrokerRegistration));
-}
-
-#[test]
-fn a_repeated_request_for_a_new_leader_epoch_begins_only_one() {
-    let (mut controller, _) = with_topic();
-    for index in [1, 1, 9] {
-        controller.lead_again(NOW_MS, TopicPartition { topic: id(1), index }, 0, &mut Vec::new());
-    }
-    assert_eq!(leader_epochs(&controller), [0, 1]);
 }
 
 #[test]

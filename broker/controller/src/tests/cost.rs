@@ -35,7 +35,7 @@ impl Cluster {
 
 /// Creates a topic that enters every index, because its name can collide and it sets a durability.
 fn create(cluster: &mut Cluster, number: u128, num_partitions: i32) -> Delta {
-    let config = CreatableTopicConfig { name: DURABILITY.into(), value: Some("memory".into()) };
+    let config = CreatableTopicConfig { name: DURABILITY.into(), value: Some("written".into()) };
     let topic = CreatableTopic {
         name: format!("topic.{number}"),
         num_partitions,

@@ -53,3 +53,13 @@ fn a_thousand_topics_make_one_line() {
     let lines = warnings(&image(&[]), &image(&configs));
     assert!(matches!(&lines[..], [line] if line.contains(" and 990 more: ")), "{lines:?}");
 }
+
+#[test]
+fn a_stored_value_that_is_retired_is_named() {
+    for kind in [TOPIC, BROKER] {
+        let with = |value| image(&[(kind, "1", "ringlog.durability", value)]);
+        let lines = warnings(&image(&[]), &with("memory"));
+        assert!(lines[0].contains("\"1\": `memory` is retired"), "{lines:?}");
+        assert!(warnings(&with("memory"), &with("written")).is_empty());
+    }
+}

@@ -72,7 +72,7 @@ fn what_kafka_refuses() {
             "createtime",
             "String must be one of: CreateTime, LogAppendTime".into(),
         ),
-        ("ringlog.durability", "never", "String must be one of: memory, written, synced".into()),
+        ("ringlog.durability", "never", "String must be one of: written, synced".into()),
     ] {
         let text = format!("Invalid value {value} for configuration {name}: {why}");
         assert_eq!(one(name, value), Err(text));

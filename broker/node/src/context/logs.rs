@@ -64,8 +64,6 @@ pub struct Hosted {
     pub is_damaged: bool,
     /// When the log failed, in steady-clock milliseconds.
     pub failed_ms: Option<i64>,
-    /// The leader epoch at the time of the failure.
-    pub failed_epoch: i32,
     /// The partition epoch of the metadata last applied.
     pub partition_epoch: i32,
     /// The traffic counters since the log was opened.
@@ -98,7 +96,6 @@ impl Hosted {
             deleted: false,
             is_damaged: false,
             failed_ms: None,
-            failed_epoch: 0,
             partition_epoch: -1,
             counts: TopicCounters::default(),
             journals: Default::default(),

@@ -20,7 +20,7 @@ pub struct SegmentFile {
 /// Opens a segment as the configuration says.
 pub fn open_segment(data: &DataDir, path: &Path, io: Io, mode: OpenMode) -> io::Result<File> {
     match io {
-        Io::Auto | Io::Direct => data.open_direct(path, mode),
+        Io::Auto => data.open_direct(path, mode),
         Io::Buffered => data.open_buffered(path, mode),
     }
 }

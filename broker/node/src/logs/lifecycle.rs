@@ -18,7 +18,6 @@ use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_metrics::offline::Cause;
-use ringlog_net::own_controller::BrokerMessage;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::replica::lifecycle::{Attempt, ClosedLogs, REOPEN_AFTER_MS, retry_time};
@@ -288,8 +287,6 @@ impl Lifecycle {
         if let (Some(&failure), None) = (hosted.partition.log.failure(), hosted.failed_ms) {
             hosted.failed_ms = Some(now_ms);
             let of = hosted.of;
-            let known = cx.world.image.partition(of.topic, of.index);
-            hosted.failed_epoch = known.map_or(0, |partition| partition.leader_epoch);
             self.outages.went_offline(cx, of, Cause::of_failure(&failure), &failure);
             cx.emit(Event::LogFailed(slot));
             cx.emit(Event::Resigned(slot));
@@ -359,25 +356,6 @@ impl Lifecycle {
         self.open_next(cx, dir);
     }
 
-    /// Whether a failed log needs a new leader epoch before it reopens. With `durability=memory` it
-    /// may have lost records that consumers saw, and new ones would reuse their offsets in that
-    /// epoch. Only a single node has that durability, so its own controller is the active one.
-    fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: LogKey) -> bool {
-        let Some(hosted) = cx.logs.get(slot) else { return false };
-        let partition = &hosted.partition;
-        let of = hosted.of;
-        let has_lost = partition.has_exposed_unwritten();
-        if !has_lost || cx.world.leader_epoch(of.topic, of.index) > hosted.failed_epoch {
-            return false;
-        }
-        // On a full disk the log would fail again, and each new epoch would use up the reserve.
-        let message = BrokerMessage::LeadAgain(of, hosted.failed_epoch);
-        if self.outages.has_space(cx, of) {
-            cx.shared.cluster.tell_own_controller(message);
-        }
-        true
-    }
-
     /// Once a second: repeats what has failed, and looks after the moves.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.reopen_failed_logs(cx);
@@ -422,7 +400,6 @@ impl Lifecycle {
 
     fn reopen(&mut self, cx: &mut Context<'_>, slot: LogKey) {
         if cx.logs.get(slot).is_some_and(|it| !it.deleted)
-            && !self.must_lead_again(cx, slot)
             && let Some(hosted) = take_out(cx, slot, ErrorCode::KafkaStorageError)
         {
             self.closed[hosted.dir].reopen(hosted.of, hosted.partition);

@@ -42,7 +42,7 @@ impl Outages {
     }
 
     /// Whether a partition's volume has room for more than a few writes.
-    pub fn has_space(&self, cx: &Context<'_>, of: TopicPartition) -> bool {
+    fn has_space(&self, cx: &Context<'_>, of: TopicPartition) -> bool {
         let free_bytes = |dir: DirIndex| cx.shared.dirs.open[dir].space.figures().free_bytes;
         cx.shared.dirs.dir_of(of).is_some_and(|dir| free_bytes(dir) >= SPACE_BYTES_MIN)
     }

@@ -276,9 +276,10 @@ fn acknowledged_when_written_and_not_before() {
 }
 
 #[test]
-fn memory_durability_acknowledges_at_once_and_acks_0_never() {
-    let mut bench = Bench::new(Durability::Memory);
+fn acks_0_is_never_acknowledged() {
+    let mut bench = Bench::new(Durability::Written);
     bench.append(0, 1).expect("appended");
+    bench.settle();
     bench.partition.wait(Acks::None, 1, waiter(0));
     bench.partition.wait(Acks::All, 1, waiter(1));
     assert_eq!(bench.advance(), (vec![(1, ErrorCode::None)], 0));
@@ -360,7 +361,7 @@ fn a_failed_write_is_told_to_all_and_latches() {
 
 #[test]
 fn producers_are_refused_with_kafkas_codes() {
-    let mut bench = Bench::new(Durability::Memory);
+    let mut bench = Bench::new(Durability::Written);
     assert_eq!(bench.append(0, 1).map(|a| a.base_offset), Ok(0));
     assert_eq!(bench.append(2, 1).err(), Some(ErrorCode::OutOfOrderSequenceNumber));
     assert_eq!(bench.append(1, 1).map(|a| a.base_offset), Ok(1));
@@ -368,8 +369,9 @@ fn producers_are_refused_with_kafkas_codes() {
 
 #[test]
 fn offsets_and_epochs_have_bounds() {
-    let mut bench = Bench::new(Durability::Memory);
+    let mut bench = Bench::new(Durability::Written);
     bench.append(0, 2).expect("appended");
+    bench.settle();
     bench.advance();
     let cases = [(-1, true), (0, false), (2, false), (3, true)];
     for (from, out_of_range) in cases {

@@ -52,9 +52,12 @@ pub struct Arguments {
     /// Partitions to write to; each request covers a third of them
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(3..))]
     partitions: u32,
-    /// How the broker writes: auto, direct or buffered
+    /// How the broker writes: auto or buffered
     #[arg(long, default_value = "auto")]
     io: String,
+    /// Run the broker without a journal
+    #[arg(long)]
+    no_journal: bool,
     /// Kill Apache Kafka instead (slow; to check the experiment itself)
     #[arg(long)]
     kafka: bool,
@@ -83,8 +86,11 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let kind =
         if arguments.kafka { Kind::Kafka } else { Kind::Ringlog { shards: arguments.shards } };
     let folder = TemporaryFolder::new(place.work(), "crash")?;
-    let setup =
-        Setup { arguments: &["--io", &arguments.io], ..Setup::new(place, kind, folder.path()) };
+    let mut flags = vec!["--io", &arguments.io];
+    if arguments.no_journal {
+        flags.extend(["--journal-size", "0"]);
+    }
+    let setup = Setup { arguments: &flags, ..Setup::new(place, kind, folder.path()) };
     let mut random = Rng::with_seed(arguments.seed);
     let mut server = setup.start()?;
     let mut load = Load::create(place, server.address, folder.path(), arguments.partitions)?;

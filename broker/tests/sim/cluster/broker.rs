@@ -89,8 +89,8 @@ impl Broker {
             durability: Some(durability),
             // Most clusters then use both transports.
             replication: random.percent(25).then_some(Replication::Fetch),
-            io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
-            journal_size: Some(random.pick(&["64K", "64K", "256K", "8M"]).into()),
+            io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Auto, Io::Buffered])),
+            journal_size: Some(random.pick(&["0", "64K", "64K", "256K", "8M"]).into()),
             set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),
             ..broker.flags.take()
         };

@@ -150,7 +150,7 @@ async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
         // This entry allows reads to fail, but does not allow any data loss.
         let errors = Loss {
             span: sim::elapsed()..sim::elapsed() + span + REOPEN_SPAN,
-            survives: Durability::Memory,
+            survives: Durability::Written,
         };
         cluster.history.borrow_mut().losses.push(errors);
     }

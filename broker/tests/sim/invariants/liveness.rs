@@ -10,7 +10,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ringlog_shard::sim;
-use ringlog_storage::Durability;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 
@@ -34,10 +33,8 @@ pub async fn check(node: &Rc<Node>) {
     let client = &mut Client::new(node.clone());
     client.timeout = SPAN_MAX;
     if node.broker.had_disk_errors() && node.had_disk_faults.get() {
-        // With `memory` durability, reopening a log needs the controller, which may have failed.
-        let needs_restart = node.had_flush_faults.get()
-            || client.history().durability == Durability::Memory
-            || node.disks > 1 && node.had_errors_at_start.get();
+        let needs_restart =
+            node.had_flush_faults.get() || node.disks > 1 && node.had_errors_at_start.get();
         if !needs_restart {
             eventually(client, "producing without a restart", produce_everywhere).await;
         }

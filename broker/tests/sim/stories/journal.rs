@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ringlog_config::Io;
 use ringlog_shard::sim::{self, Crash, DiskFault};
 use ringlog_storage::journal::{DIR, LIST};
 
@@ -177,10 +176,10 @@ fn the_replay_does_not_bring_truncated_records_back() {
 
 #[test]
 fn a_stalled_device_holds_up_acknowledgements_only_without_a_journal() {
-    for (io, waits) in [(Io::Auto, false), (Io::Direct, true)] {
+    for (size, waits) in [(None, false), (Some("0"), true)] {
         tell(ALONE, async move |story| {
             story.stop(1).await;
-            story.broker(1).flags.borrow_mut().io = Some(io);
+            story.broker(1).flags.borrow_mut().journal_size = size.map(String::from);
             story.start(1).await;
             story.create_topic("orders", 1, &[1], &[]).await;
             story.produce("orders", "first").await;

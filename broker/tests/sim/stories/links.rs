@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlog_config::{Flags, Io, Replication};
+use ringlog_config::{Flags, Replication};
 use ringlog_shard::sim::{self, DiskFault, Listener, Stream};
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsResponse};
 use ringlog_wire::api::{Api, fetch};
@@ -91,7 +91,7 @@ fn a_distant_follower_stays_in_sync_under_a_steady_load() {
 fn a_leader_does_not_reuse_the_offset_of_a_pushed_record_whose_write_failed() {
     tell(Setup::DEFAULT, async |story| {
         // A small write to the page cache would fail before its record is pushed.
-        restart_with(&story, 1, |flags| flags.io = Some(Io::Direct)).await;
+        restart_with(&story, 1, |flags| flags.journal_size = Some("0".into())).await;
         orders(&story, &[1, 2, 3]).await;
         // Without a controller, broker 1 stays the leader in the same epoch.
         story.cut_off_controllers(seconds(5));

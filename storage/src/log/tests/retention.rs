@@ -47,13 +47,19 @@ fn jitter_shortens_each_segment_by_another_amount() {
 #[test]
 fn the_batch_that_reaches_flush_messages_waits_for_a_flush() {
     let flush = FlushPolicy { messages: Some(3), ms: None };
-    let durability = crate::Durability::Memory;
-    let mut bench = Bench::new(LogConfig { flush, durability, ..config() });
+    let mut bench = Bench::new(LogConfig { flush, ..config() });
     for flushed in [0, 3] {
         bench.append(2, 10);
         bench.settle();
         assert_eq!(bench.log().flushed_offset(), flushed);
         bench.append(1, 10);
+        while bench.log().written_offset() < flushed + 3 {
+            for op in bench.take() {
+                bench.disk.submit(op);
+            }
+            let done = bench.disk.step().expect("a write is in flight");
+            bench.log().done(done);
+        }
         assert_eq!(bench.log().durable_offset(), flushed + 2);
         bench.settle();
         assert_eq!(bench.log().durable_offset(), flushed + 3);

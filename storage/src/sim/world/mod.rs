@@ -365,7 +365,6 @@ impl World {
             return Err(format!("offsets out of order: {all} end {end}"));
         }
         let durable = match self.config.durability {
-            Durability::Memory => end,
             Durability::Written => written,
             Durability::Synced => flushed,
         };
@@ -392,7 +391,7 @@ fn draw_config(random: &mut Random) -> LogConfig {
         index_interval_bytes: random.pick(&[0, 256, 1024, 4096]),
         segment_index_bytes: random.pick(&[120, 10 << 20, 10 << 20, 10 << 20]),
         allocate_bytes: random.pick(&[4096, 8192, 16 << 10, 64 << 10]),
-        durability: random.pick(&[Durability::Written, Durability::Synced, Durability::Memory]),
+        durability: random.pick(&[Durability::Written, Durability::Synced]),
         inflight_writes_max: random.pick(&[2, 3, 4, 6]),
         write_bytes_max: random.pick(&[4096, 8192, 16 << 10, 1 << 20]),
         gather_bytes: random.pick(&[4096, 16 << 10]),

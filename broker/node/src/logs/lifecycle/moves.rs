@@ -86,9 +86,6 @@ struct Move {
     stage: Stage,
     /// Present while a helper of one directory works, or is about to work, in the other one.
     visit: Option<Visit>,
-    /// Whether the log can be recovered if its closing fails. That is not so if consumers have read
-    /// records that are only in memory.
-    may_reopen: bool,
 }
 
 /// The moves of one shard.
@@ -201,8 +198,7 @@ impl Moves {
         start_step(cx, &route, copy.clone(), None, 0);
         let stage = Stage::Copying;
         let visit = None;
-        let may_reopen = false;
-        self.running.insert(of, Move { route, slot, copy, stage, visit, may_reopen });
+        self.running.insert(of, Move { route, slot, copy, stage, visit });
         true
     }
 
@@ -315,7 +311,6 @@ impl Moves {
         let route = it.route.clone();
         let mut copy = it.copy.clone();
         let dirs = Arc::clone(&cx.shared.dirs);
-        let may_reopen = it.may_reopen;
         let fences =
             [route.target, route.source].map(|dir| fence(cx, dir, of, route.names.live.clone(), 0));
         cx.spawn(route.source, Queue::Unordered, move || {
@@ -325,7 +320,7 @@ impl Moves {
             source.space.release_if_short();
             let closed = log.try_close(&mut disk);
             // A failed flush is never repeated.
-            let may_reopen = may_reopen && !log.failure().is_some_and(|it| it.is_flush());
+            let may_reopen = !log.failure().is_some_and(|it| it.is_flush());
             let result = closed.map_err(|error| (error, may_reopen)).and_then(|()| {
                 let mut target = dirs.open[route.target].blocking();
                 let decided = if is_saved && fences.into_iter().all(|it| it().is_ok()) {
@@ -389,7 +384,6 @@ impl Lifecycle {
         let (of, end) = hosted.report_offsets();
         let it = self.moves.running.get_mut(&of).expect("only a move drains a log");
         it.stage = Stage::Saving(None);
-        it.may_reopen = !hosted.partition.has_exposed_unwritten();
         self.closed[hosted.dir].switch(of, hosted.partition);
         cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![(of, end)]));
         cx.post(

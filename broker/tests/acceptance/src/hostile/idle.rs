@@ -10,7 +10,7 @@ const CONNECTION_BYTES_MAX: f64 = 10.0 * 1024.0;
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
-    let setup = harness.setup(&folder, &["--memory", "128M", "--durability", "memory"], &[]);
+    let setup = harness.setup(&folder, &["--memory", "128M"], &[]);
     let server = setup.start()?;
     let prober = setup.probe(None)?;
     let alone = harness.good_client(&setup)?;

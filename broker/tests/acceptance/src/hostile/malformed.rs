@@ -42,7 +42,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
     let settings = ["auto.create.topics.enable=false"];
     // With a small node id, a mutation would soon be a valid request to unregister this broker.
-    let arguments = ["--memory", "64M", "--durability", "memory", "--node-id", "710876695"];
+    let arguments = ["--memory", "64M", "--node-id", "710876695"];
     let setup = harness.setup(&folder, &arguments, &settings);
     let mut server = setup.start()?;
     let prober = setup.probe(None)?;

@@ -24,7 +24,7 @@ use crate::broker::{Kind, Setup};
 const QUOTA_MB: f64 = 10.0;
 /// The connections of a flood that are open at once.
 const FLOODERS: usize = 8;
-const BROKER: [&str; 4] = ["--memory", "512M", "--durability", "memory"];
+const BROKER: [&str; 2] = ["--memory", "512M"];
 
 /// Measures the pairs. `beside` measures one p99 with the neighbour, and also returns the
 /// neighbour's rate. Returns the median of those rates.

@@ -28,7 +28,7 @@ const CHURN_THREADS: usize = 4;
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
-    let setup = harness.setup(&folder, &["--memory", MEMORY, "--durability", "memory"], &[]);
+    let setup = harness.setup(&folder, &["--memory", MEMORY], &[]);
     let server = setup.start()?;
     let prober = setup.probe(None)?;
     let sizes = "--partitions 4 --message-bytes 100 --batch-messages 500";
