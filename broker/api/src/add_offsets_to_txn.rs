@@ -2,7 +2,7 @@
 //!
 //! Adds the partition that stores a group's offsets to a transaction.
 
-use ringlog_coordinators::txn::{Event, Response};
+use ringlog_coordinators::txn;
 use ringlog_metadata::access::Operation::{Read, Write};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::api::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
@@ -20,10 +20,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddOffsetsToTxnReque
             Ok(world) => world.offsets_partition_of(&body.group_id),
             Err(code) => return Outcome::Reply(request.reply_to().answer(&refused(code))),
         };
-    let event = move |to| Event::AddOffsets { to, version, request: body, offsets_partition };
-    request.call_transaction(view, &id, event, move |answer| match answer {
-        Ok(Response::AddOffsets(response)) => response,
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
-        Err(code) => refused(code),
+    let subrequest = txn::AddOffsets { version, request: body, offsets_partition };
+    request.call_coordinator(view, Write, &id, subrequest, move |answer| {
+        answer.unwrap_or_else(refused)
     })
 }

@@ -6,11 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_coordinators::txn::{Event, Refused, Response};
-use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_coordinators::txn::{self, Refused};
 use ringlog_metadata::access::Operation::{ClusterAction, Write};
 use ringlog_metadata::access::Resource;
-use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::names::is_internal;
 use ringlog_wire::api::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -20,7 +18,7 @@ use ringlog_wire::api::add_partitions_to_txn::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PARTITIONS_MAX, Request, View};
-use crate::coordinators::IDS_MAX;
+use crate::coordinators::{IDS_MAX, Responses};
 use crate::outcome::Weight;
 
 /// Answers an AddPartitionsToTxn request.
@@ -47,24 +45,16 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddPartitionsToTxnRe
     let subrequests = transactions.into_iter().map(|transaction| {
         let id = transaction.transactional_id.clone();
         let refused = refusals(view, &transaction);
-        let event = move |to| Event::AddPartitions { to, version, transaction, refused };
-        (id, CoordinatorRequest::Transaction(Box::new(event)))
+        (id, txn::AddPartitions { version, transaction, refused })
     });
-    let respond = move |_: &View<'_>, answers: Vec<_>| {
-        let results = unheard.into_iter().zip(answers).map(|(asked, answer)| match answer {
-            Ok(Answer::Transaction(Response::AddPartitions(result))) => result,
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
-            Err(code) => refused(asked, code),
-        });
+    let respond = move |_: &View<'_>, answers: Responses<txn::AddPartitions>| {
+        let results = unheard
+            .into_iter()
+            .zip(answers)
+            .map(|(asked, answer)| answer.unwrap_or_else(|code| refused(asked, code)));
         response(version, results.collect())
     };
-    request.call_coordinators(
-        view,
-        (Write, Kind::Transactions),
-        subrequests,
-        Weight::Light,
-        respond,
-    )
+    request.call_coordinators(view, Write, subrequests, Weight::Light, respond)
 }
 
 /// Up to version 3 a request has one transaction, in fields of its own.

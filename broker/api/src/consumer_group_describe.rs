@@ -2,18 +2,16 @@
 //!
 //! v1: which protocol each member speaks (KIP-848, KIP-1099; rule 75 of `wire/PROTOCOL.md`).
 
-use ringlog_coordinators::group::{Event, Response};
-use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::Describe;
 use ringlog_metadata::access::Resource;
-use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::api::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
 };
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, View};
-use crate::coordinators::each_once;
+use crate::coordinators::{Responses, each_once};
 use crate::outcome::Weight;
 
 /// Answers a ConsumerGroupDescribe request.
@@ -29,15 +27,11 @@ pub fn handle(
         let refusal = ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups };
         return Outcome::Reply(request.reply_to().answer(&refusal));
     }
-    let subrequests = ids.clone().into_iter().map(|id| {
-        let asked = id.clone();
-        let event = move |to| Event::ConsumerDescribe { to, group_id: id };
-        (asked, CoordinatorRequest::Group(Box::new(event)))
-    });
-    let respond = move |view: &View<'_>, answers: Vec<_>| {
+    let subrequests =
+        ids.clone().into_iter().map(|id| (id.clone(), group::ConsumerDescribe { group_id: id }));
+    let respond = move |view: &View<'_>, answers: Responses<group::ConsumerDescribe>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
-            Ok(Answer::Group(Response::ConsumerDescribe(told))) => unless_hidden(view, told),
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            Ok(told) => unless_hidden(view, told),
             Err(code) => refused(id, code),
         });
         let mut groups: Vec<DescribedGroup> = each.collect();
@@ -50,13 +44,7 @@ pub fn handle(
         }
         ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups }
     };
-    request.call_coordinators(
-        view,
-        (Describe, Kind::Groups),
-        subrequests,
-        Weight::LargeAnswers,
-        respond,
-    )
+    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
 }
 
 /// Refuses a whole group if it is assigned a topic that the client may not describe.

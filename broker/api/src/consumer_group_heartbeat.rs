@@ -3,7 +3,7 @@
 //! v1: regular expressions; member ids made by clients (KIP-848, KIP-1082; rule 75 of
 //! `wire/PROTOCOL.md`).
 
-use ringlog_coordinators::group::{Event, Response};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::{Describe, Read};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::ErrorCode;
@@ -37,10 +37,11 @@ pub fn handle(
     let id = body.group_id.clone();
     let client = request.client(view);
     let version = request.version;
-    let event = move |to| Event::ConsumerHeartbeat { to, client, version, request: body };
-    request.call_group(view, Read, &id, event, |answer| match answer {
-        Ok(Response::ConsumerHeartbeat(response)) => response,
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
-        Err(error_code) => ConsumerGroupHeartbeatResponse { error_code, ..Default::default() },
+    let subrequest = group::ConsumerHeartbeat { client, version, request: body };
+    request.call_coordinator(view, Read, &id, subrequest, |answer| {
+        answer.unwrap_or_else(|error_code| ConsumerGroupHeartbeatResponse {
+            error_code,
+            ..Default::default()
+        })
     })
 }

@@ -1,9 +1,11 @@
 //! Helpers shared by the APIs that a coordinator answers.
 
 use std::collections::{HashMap, HashSet};
+use std::marker::PhantomData;
 
 use ringlog_coordinators::group::Client;
-use ringlog_coordinators::{Answer, CoordinatorRequest, Ticket, group, txn};
+use ringlog_coordinators::{Answer, CoordinatorRequest, TypedRequest};
+use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::Operation;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::error::ErrorCode;
@@ -42,110 +44,127 @@ pub(crate) fn with_code<T>(topics: Vec<T>, code: ErrorCode) -> Vec<(T, ErrorCode
 ///
 /// # Errors
 /// COORDINATOR_LOAD_IN_PROGRESS, after which the client asks again and gets a complete list.
-pub(crate) fn available(answers: CoordinatorAnswers) -> Result<Vec<Answer>, ErrorCode> {
+pub(crate) fn available<T>(
+    answers: impl IntoIterator<Item = Result<T, ErrorCode>>,
+) -> Result<Vec<T>, ErrorCode> {
     let is_absent = |answer: &Result<_, _>| {
         matches!(answer, Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
     };
     answers.into_iter().filter(|answer| !is_absent(answer)).collect()
 }
 
+/// Each coordinator's response to a request of type `Q`, or the error that kept it from answering,
+/// in the order of the requests.
+pub struct Responses<Q> {
+    answers: std::vec::IntoIter<Result<Answer, ErrorCode>>,
+    request: PhantomData<Q>,
+}
+
+impl<Q> Responses<Q> {
+    fn new(answers: CoordinatorAnswers) -> Responses<Q> {
+        Responses { answers: answers.into_iter(), request: PhantomData }
+    }
+}
+
+impl<Q: TypedRequest> Iterator for Responses<Q> {
+    type Item = Result<Q::Response, ErrorCode>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.answers.next()?.map(Q::response))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.answers.size_hint()
+    }
+}
+
+/// Finds the coordinator's partition for each request. This is not generic, so that all handlers
+/// share one copy of it.
+fn addressed(
+    view: &View<'_>,
+    operation: Operation,
+    kind: Kind,
+    weight: Weight,
+    subrequests: &mut dyn Iterator<Item = (String, CoordinatorRequest)>,
+) -> Vec<(Result<TopicPartition, ErrorCode>, CoordinatorRequest)> {
+    let mut mentions = HashMap::<String, usize>::new();
+    let mut partition = |id: String| {
+        let of = view.coordinator_of(operation, kind, &id)?;
+        let is_excess = weight == Weight::LargeAnswers
+            && *mentions.entry(id).and_modify(|it| *it += 1).or_insert(1) > MENTIONS_MAX;
+        if is_excess { Err(ErrorCode::UnknownServerError) } else { Ok(of) }
+    };
+    subrequests.map(|(id, subrequest)| (partition(id), subrequest)).collect()
+}
+
 impl Request<'_> {
     /// Sends a request to the coordinator of each id, and replies with the response that `respond`
     /// builds from the results. An id on which the client lacks `operation` gets that error.
-    pub fn call_coordinators<R: Message>(
+    pub fn call_coordinators<Q: TypedRequest, R: Message>(
         &self,
         view: &View<'_>,
-        (operation, kind): (Operation, Kind),
-        subrequests: impl IntoIterator<Item = (impl AsRef<str>, CoordinatorRequest)>,
+        operation: Operation,
+        subrequests: impl Iterator<Item = (String, Q)>,
         weight: Weight,
-        respond: impl FnOnce(&View<'_>, CoordinatorAnswers) -> R + 'static,
+        respond: impl FnOnce(&View<'_>, Responses<Q>) -> R + 'static,
     ) -> Outcome {
-        let mut mentions = HashMap::<String, usize>::new();
-        let mut partition = |id: &str| {
-            let of = view.coordinator_of(operation, kind, id)?;
-            let is_excess = weight == Weight::LargeAnswers
-                && *mentions.entry(id.into()).and_modify(|it| *it += 1).or_insert(1) > MENTIONS_MAX;
-            if is_excess { Err(ErrorCode::UnknownServerError) } else { Ok(of) }
-        };
-        let subrequests = subrequests
-            .into_iter()
-            .map(|(id, subrequest)| (partition(id.as_ref()), subrequest))
-            .collect();
-        let respond = self.respond_in(view, respond);
+        let mut untyped = subrequests.map(|(id, subrequest)| (id, subrequest.untyped()));
+        let subrequests = addressed(view, operation, Q::KIND, weight, &mut untyped);
+        let respond = self.respond_in(view, |view, answers| respond(view, Responses::new(answers)));
         Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
-    /// Sends a request to every coordinator of this kind whose partition this broker leads.
+    /// Sends a request to every coordinator of its kind whose partition this broker leads.
     /// `respond` must leave out what the client may not describe.
-    pub fn call_each_coordinator<R: Message>(
+    pub fn call_each_coordinator<Q: TypedRequest, R: Message>(
         &self,
         view: &View<'_>,
-        kind: Kind,
-        subrequest: impl Fn() -> CoordinatorRequest,
-        respond: impl FnOnce(&View<'_>, CoordinatorAnswers) -> R + 'static,
+        subrequest: impl Fn() -> Q,
+        respond: impl FnOnce(&View<'_>, Responses<Q>) -> R + 'static,
     ) -> Outcome {
-        let here = view.own_coordinators(kind).into_iter();
-        let subrequests = here.map(|of| (Ok(of), subrequest())).collect();
-        let respond = self.respond_in(view, respond);
+        let here = view.own_coordinators(Q::KIND).into_iter();
+        let subrequests = here.map(|of| (Ok(of), subrequest().untyped())).collect();
+        let respond = self.respond_in(view, |view, answers| respond(view, Responses::new(answers)));
         let weight = Weight::Listing(self.body.len());
         Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
-    /// Sends a request to the coordinator of group `id`, and replies with the response that
-    /// `respond` builds from the result.
-    pub fn call_group<R: Message>(
+    /// Like [`Request::call_coordinators`], for one group id or transactional id.
+    pub fn call_coordinator<Q: TypedRequest, R: Message>(
         &self,
         view: &View<'_>,
         operation: Operation,
         id: &str,
-        event: impl FnOnce(Ticket) -> group::Event + Send + 'static,
-        respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + 'static,
+        subrequest: Q,
+        respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
-        let subrequests = [(id, CoordinatorRequest::Group(Box::new(event)))];
-        self.call_coordinators(
-            view,
-            (operation, Kind::Groups),
-            subrequests,
-            Weight::Light,
-            |_, mut answers| respond(answers.remove(0).map(Answer::into_group)),
-        )
+        let of = view.coordinator_of(operation, Q::KIND, id);
+        self.call_one(of, subrequest, Weight::Light, respond)
     }
 
-    /// Like [`Request::call_group`], for a commit: its memory is counted while it waits.
-    pub fn commit_offsets<R: Message>(
+    /// Like [`Request::call_coordinator`], for a commit: its memory is counted while it waits.
+    pub fn commit_offsets<Q: TypedRequest, R: Message>(
         &self,
         view: &View<'_>,
         id: &str,
-        event: impl FnOnce(Ticket) -> group::Event + Send + 'static,
-        respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + 'static,
+        subrequest: Q,
+        respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
-        let weight = Weight::Commit(OFFSETS_HELD * self.body.len());
-        let subrequests = [(id, CoordinatorRequest::Group(Box::new(event)))];
-        self.call_coordinators(
-            view,
-            (Operation::Read, Kind::Groups),
-            subrequests,
-            weight,
-            |_, mut answers| respond(answers.remove(0).map(Answer::into_group)),
-        )
+        let of = view.coordinator_of(Operation::Read, Q::KIND, id);
+        self.call_one(of, subrequest, Weight::Commit(OFFSETS_HELD * self.body.len()), respond)
     }
 
-    /// Like [`Request::call_group`], for a transactional id, on which the client needs Write.
-    pub fn call_transaction<R: Message>(
+    fn call_one<Q: TypedRequest, R: Message>(
         &self,
-        view: &View<'_>,
-        id: &str,
-        event: impl FnOnce(Ticket) -> txn::Event + Send + 'static,
-        respond: impl FnOnce(Result<txn::Response, ErrorCode>) -> R + 'static,
+        of: Result<TopicPartition, ErrorCode>,
+        subrequest: Q,
+        weight: Weight,
+        respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
-        let subrequests = [(id, CoordinatorRequest::Transaction(Box::new(event)))];
-        self.call_coordinators(
-            view,
-            (Operation::Write, Kind::Transactions),
-            subrequests,
-            Weight::Light,
-            |_, mut answers| respond(answers.remove(0).map(Answer::into_transaction)),
-        )
+        let subrequests = vec![(of, subrequest.untyped())];
+        let respond = self
+            .respond(|mut answers: CoordinatorAnswers| respond(answers.remove(0).map(Q::response)));
+        Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
     /// Who sent the request, as groups remember it; the host is written as Java writes it.

@@ -4,37 +4,31 @@
 //!
 //! Only empty groups are deleted; others get NON_EMPTY_GROUP.
 
-use ringlog_coordinators::group::{Event, Response};
-use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::Delete;
-use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::api::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, View};
-use crate::coordinators::each_once;
+use crate::coordinators::{Responses, each_once};
 use crate::outcome::Weight;
 
 /// Answers a DeleteGroups request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: DeleteGroupsRequest) -> Outcome {
     let ids = each_once(body.groups_names);
-    let subrequests = ids.clone().into_iter().map(|id| {
-        let asked = id.clone();
-        let event = move |to| Event::Delete { to, group_id: id };
-        (asked, CoordinatorRequest::Group(Box::new(event)))
-    });
-    let respond = move |_: &View<'_>, answers: Vec<_>| {
-        let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
-            Ok(Answer::Group(Response::Delete(told))) => told,
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
-            Err(code) => refused(id, code),
-        });
+    let subrequests =
+        ids.clone().into_iter().map(|id| (id.clone(), group::Delete { group_id: id }));
+    let respond = move |_: &View<'_>, answers: Responses<group::Delete>| {
+        let each = ids
+            .into_iter()
+            .zip(answers)
+            .map(|(id, answer)| answer.unwrap_or_else(|code| refused(id, code)));
         let results = each.collect();
         DeleteGroupsResponse { throttle_time_ms: 0, results }
     };
-    request.call_coordinators(view, (Delete, Kind::Groups), subrequests, Weight::Light, respond)
+    request.call_coordinators(view, Delete, subrequests, Weight::Light, respond)
 }
 
 /// The result for a group whose coordinator could not answer.

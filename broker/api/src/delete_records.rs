@@ -16,29 +16,31 @@ use ringlog_wire::api::delete_records::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, View};
-use crate::partitions::{Answer, Answers, PartitionRequest};
+use crate::partitions::{DeleteRecords, Operations, Results};
 
 /// Deletes the oldest records of partitions.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: DeleteRecordsRequest) -> Outcome {
-    let mut subrequests = Vec::new();
+    let mut subrequests = Operations::new();
     for topic in &body.topics {
         let world = view.open(Delete, Resource::topic(&topic.name));
         for partition in &topic.partitions {
-            let subrequest = PartitionRequest::DeleteRecords {
-                before: partition.offset,
-                timeout_ms: body.timeout_ms,
-            };
+            let subrequest =
+                DeleteRecords { before: partition.offset, timeout_ms: body.timeout_ms };
             let placed = world.and_then(|it| it.placed(&topic.name, partition.partition_index));
-            subrequests.push(match placed {
+            let placed = match placed {
                 Ok(_) if is_internal(&topic.name) => Err(ErrorCode::InvalidTopicException),
-                placed => placed.map(|(of, place)| (of, place, subrequest)),
-            });
+                placed => placed,
+            };
+            subrequests.push(placed, subrequest);
         }
     }
     request.call_partitions(subrequests, move |answers| response(&body, answers))
 }
 
-fn response(request: &DeleteRecordsRequest, answers: Answers) -> DeleteRecordsResponse {
+fn response(
+    request: &DeleteRecordsRequest,
+    answers: Results<DeleteRecords>,
+) -> DeleteRecordsResponse {
     let mut answers = answers.into_iter();
     let topics = request.topics.iter().map(|topic| DeleteRecordsTopicResult {
         name: topic.name.clone(),
@@ -54,11 +56,10 @@ fn response(request: &DeleteRecordsRequest, answers: Answers) -> DeleteRecordsRe
 
 fn low_watermark(
     partition_index: i32,
-    answer: Result<Answer, ErrorCode>,
+    answer: Result<i64, ErrorCode>,
 ) -> DeleteRecordsPartitionResult {
     let (low_watermark, error_code) = match answer {
-        Ok(Answer::LowWatermark(low)) => (low, ErrorCode::None),
-        Ok(_) => panic!("a deletion is answered with a low watermark"),
+        Ok(low) => (low, ErrorCode::None),
         Err(code) => (-1, code),
     };
     DeleteRecordsPartitionResult { partition_index, low_watermark, error_code }

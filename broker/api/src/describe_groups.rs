@@ -3,18 +3,16 @@
 //! v3: authorized operations.  v4: static members.  v5: flexible.  v6: GROUP_ID_NOT_FOUND instead
 //! of the state Dead (rule 74 of `wire/PROTOCOL.md`).
 
-use ringlog_coordinators::group::{Event, Response};
-use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::Describe;
 use ringlog_metadata::access::Resource;
-use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::api::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
 };
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, View};
-use crate::coordinators::{IDS_MAX, each_once};
+use crate::coordinators::{IDS_MAX, Responses, each_once};
 use crate::outcome::Weight;
 
 /// Answers a DescribeGroups request.
@@ -25,17 +23,13 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeGroupsReques
     let version = request.version;
     let with_operations = body.include_authorized_operations;
     let ids = each_once(body.groups);
-    let subrequests = ids.clone().into_iter().map(|id| {
-        let asked = id.clone();
-        let event = move |to| Event::Describe { to, version, group_id: id };
-        (asked, CoordinatorRequest::Group(Box::new(event)))
-    });
-    let respond = move |view: &View<'_>, answers: Vec<_>| {
-        let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
-            Ok(Answer::Group(Response::Describe(told))) => told,
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
-            Err(code) => refused(id, code),
-        });
+    let subrequests =
+        ids.clone().into_iter().map(|id| (id.clone(), group::Describe { version, group_id: id }));
+    let respond = move |view: &View<'_>, answers: Responses<group::Describe>| {
+        let each = ids
+            .into_iter()
+            .zip(answers)
+            .map(|(id, answer)| answer.unwrap_or_else(|code| refused(id, code)));
         let mut groups: Vec<DescribedGroup> = each.collect();
         if with_operations {
             let known = groups.iter_mut().filter(|group| group.error_code.is_none());
@@ -46,13 +40,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeGroupsReques
         }
         DescribeGroupsResponse { throttle_time_ms: 0, groups }
     };
-    request.call_coordinators(
-        view,
-        (Describe, Kind::Groups),
-        subrequests,
-        Weight::LargeAnswers,
-        respond,
-    )
+    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
 }
 
 /// The result for a group whose coordinator could not answer.

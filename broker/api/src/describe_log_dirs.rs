@@ -24,8 +24,7 @@ use ringlog_wire::api::describe_log_dirs::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PARTITIONS_MAX, Request, World};
-use crate::outcome::PartitionCall;
-use crate::partitions::{Answer, Answers, PartitionRequest};
+use crate::partitions::{MeasureSize, Operations, Results};
 
 /// A requested partition: its topic and its index.
 type NamedPartition = (Arc<TopicName>, i32);
@@ -57,10 +56,10 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
             all.collect()
         }
     };
-    let subrequests = asked.iter().map(|(name, index)| {
-        world.placed(&name.name, *index).map(|(of, place)| (of, place, PartitionRequest::Size))
-    });
-    let subrequests: Vec<_> = subrequests.collect();
+    let mut subrequests = Operations::new();
+    for (name, index) in &asked {
+        subrequests.push(world.placed(&name.name, *index), MeasureSize);
+    }
     let dirs = Arc::clone(&world.dirs);
     let fitness = world.offline.fitness() as i8;
     let has_failed = fitness == Fitness::Failed as i8;
@@ -82,10 +81,10 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
     };
     if body.topics.is_some_and(|topics| topics.is_empty()) {
         return Outcome::Diagnose(request.respond(move |Findings { problems, warnings }| {
-            DescribeLogDirsResponse { problems, warnings, ..describe(Answers::new()) }
+            DescribeLogDirsResponse { problems, warnings, ..describe(Vec::new()) }
         }));
     }
-    Outcome::CallPartitions(PartitionCall { subrequests, respond: request.respond(describe) })
+    request.call_partitions_unlimited(subrequests, describe)
 }
 
 /// The replicas of one directory, by their topics and indexes.
@@ -95,12 +94,16 @@ fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-fn topics_by_dir(dirs: &LogDirs, asked: Vec<NamedPartition>, answers: Answers) -> Vec<Topics> {
+fn topics_by_dir(
+    dirs: &LogDirs,
+    asked: Vec<NamedPartition>,
+    answers: Results<MeasureSize>,
+) -> Vec<Topics> {
     let mut by_dir = vec![Topics::new(); dirs.open.len()];
     let homes = dirs.homes();
     for ((name, partition_index), answer) in asked.into_iter().zip(answers) {
         let home = homes.get(TopicPartition { topic: name.id, index: partition_index });
-        let (Ok(Answer::Size(extent)), Some(home)) = (answer, home) else { continue };
+        let (Ok(extent), Some(home)) = (answer, home) else { continue };
         let mut add = |dir: DirIndex, bytes, offset_lag| {
             let partition_size = signed(bytes);
             let is_future_key = dir != home.dir;

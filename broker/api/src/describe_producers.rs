@@ -8,16 +8,17 @@ use ringlog_metadata::access::Operation::Read;
 use ringlog_metadata::access::Resource;
 use ringlog_metadata::names::check_topic_name;
 use ringlog_wire::api::describe_producers::{
-    DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
+    DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
+    TopicResponse,
 };
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, View};
-use crate::partitions::{Answer, Answers, PartitionRequest};
+use crate::partitions::{ListProducers, Operations, Results};
 
 /// Answers a DescribeProducers request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeProducersRequest) -> Outcome {
-    let mut subrequests = Vec::new();
+    let mut subrequests = Operations::new();
     for topic in &body.topics {
         let world = match check_topic_name(&topic.name) {
             Ok(()) => view.open(Read, Resource::topic(&topic.name)),
@@ -25,13 +26,16 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeProducersReq
         };
         for index in &topic.partition_indexes {
             let placed = world.and_then(|it| it.placed(&topic.name, *index));
-            subrequests.push(placed.map(|(of, place)| (of, place, PartitionRequest::Producers)));
+            subrequests.push(placed, ListProducers);
         }
     }
     request.call_partitions(subrequests, move |answers| response(&body, answers))
 }
 
-fn response(request: &DescribeProducersRequest, answers: Answers) -> DescribeProducersResponse {
+fn response(
+    request: &DescribeProducersRequest,
+    answers: Results<ListProducers>,
+) -> DescribeProducersResponse {
     let mut answers = answers.into_iter();
     let topics = request.topics.iter().map(|topic| TopicResponse {
         name: topic.name.clone(),
@@ -45,11 +49,13 @@ fn response(request: &DescribeProducersRequest, answers: Answers) -> DescribePro
     DescribeProducersResponse { throttle_time_ms: 0, topics: topics.collect() }
 }
 
-fn producers(partition_index: i32, answer: Result<Answer, ErrorCode>) -> PartitionResponse {
+fn producers(
+    partition_index: i32,
+    answer: Result<Vec<ProducerState>, ErrorCode>,
+) -> PartitionResponse {
     let none = PartitionResponse { partition_index, ..PartitionResponse::default() };
     match answer {
-        Ok(Answer::Producers(found)) => PartitionResponse { active_producers: found, ..none },
-        Ok(_) => panic!("a question for producers is answered with them"),
+        Ok(found) => PartitionResponse { active_producers: found, ..none },
         Err(error_code) => PartitionResponse { error_code, ..none },
     }
 }

@@ -2,17 +2,15 @@
 //!
 //! Describes the state of each requested transactional id (KIP-664).
 
-use ringlog_coordinators::txn::{Event, Response};
-use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_coordinators::txn;
 use ringlog_metadata::access::Operation::Describe;
-use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::api::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
 };
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, View};
-use crate::coordinators::each_once;
+use crate::coordinators::{Responses, each_once};
 use crate::outcome::Weight;
 
 /// Answers a DescribeTransactions request.
@@ -22,30 +20,20 @@ pub fn handle(
     body: DescribeTransactionsRequest,
 ) -> Outcome {
     let ids = each_once(body.transactional_ids);
-    let subrequests = ids.clone().into_iter().map(|id| {
-        let asked = id.clone();
-        let event = move |to| Event::Describe { to, transactional_id: id };
-        (asked, CoordinatorRequest::Transaction(Box::new(event)))
-    });
-    let respond = move |view: &View<'_>, answers: Vec<_>| {
+    let subrequests =
+        ids.clone().into_iter().map(|id| (id.clone(), txn::Describe { transactional_id: id }));
+    let respond = move |view: &View<'_>, answers: Responses<txn::Describe>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
-            Ok(Answer::Transaction(Response::Describe(mut told))) => {
+            Ok(mut told) => {
                 told.topics.retain(|it| view.may_describe(&it.topic));
                 told
             }
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
             Err(code) => refused(id, code),
         });
         let transaction_states = each.collect();
         DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states }
     };
-    request.call_coordinators(
-        view,
-        (Describe, Kind::Transactions),
-        subrequests,
-        Weight::LargeAnswers,
-        respond,
-    )
+    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
 }
 
 /// The result for a transactional id whose coordinator could not answer.

@@ -4,7 +4,8 @@
 //! Answered when the decision is durable, before the markers are written (rule 34 of
 //! `wire/PROTOCOL.md`).
 
-use ringlog_coordinators::txn::{Event, Response};
+use ringlog_coordinators::txn;
+use ringlog_metadata::access::Operation::Write;
 use ringlog_wire::api::end_txn::{EndTxnRequest, EndTxnResponse};
 
 use super::{Outcome, Request, View};
@@ -13,10 +14,9 @@ use super::{Outcome, Request, View};
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: EndTxnRequest) -> Outcome {
     let id = body.transactional_id.clone();
     let version = request.version;
-    let event = move |to| Event::EndTxn { to, version, request: body };
-    request.call_transaction(view, &id, event, |answer| match answer {
-        Ok(Response::EndTxn(response)) => response,
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
-        Err(error_code) => EndTxnResponse { error_code, ..EndTxnResponse::default() },
+    let subrequest = txn::EndTxn { version, request: body };
+    request.call_coordinator(view, Write, &id, subrequest, |answer| {
+        answer
+            .unwrap_or_else(|error_code| EndTxnResponse { error_code, ..EndTxnResponse::default() })
     })
 }

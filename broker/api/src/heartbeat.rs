@@ -2,7 +2,7 @@
 //!
 //! v3: static members.  v4: flexible (rule 70 of `wire/PROTOCOL.md`).
 
-use ringlog_coordinators::group::{Event, Response};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::Read;
 use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::error::ErrorCode;
@@ -12,10 +12,9 @@ use super::{Outcome, Request, View};
 /// Answers a Heartbeat request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: HeartbeatRequest) -> Outcome {
     let id = body.group_id.clone();
-    let event = move |to| Event::Heartbeat { to, request: body };
-    request.call_group(view, Read, &id, event, |answer| match answer {
-        Ok(Response::Heartbeat(response)) => response,
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+    let subrequest = group::Heartbeat { request: body };
+    request.call_coordinator(view, Read, &id, subrequest, |answer| match answer {
+        Ok(response) => response,
         // As in Kafka, a heartbeat succeeds while the coordinator is loading.
         Err(ErrorCode::CoordinatorLoadInProgress) => HeartbeatResponse::default(),
         Err(error_code) => HeartbeatResponse { error_code, ..Default::default() },

@@ -5,7 +5,7 @@
 //! before a crash is never reused. With a transactional id, the transaction coordinator decides
 //! (rule 32).
 
-use ringlog_coordinators::txn::{Event, Response};
+use ringlog_coordinators::txn;
 use ringlog_metadata::access::Operation::Write;
 use ringlog_metadata::access::Resource;
 use ringlog_shard::buf::Slice;
@@ -35,11 +35,9 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: InitProducerIdReques
         }
         Some(id) => {
             let version = request.version;
-            let event = move |to| Event::InitProducerId { to, version, request: body };
-            return request.call_transaction(view, &id, event, |answer| match answer {
-                Ok(Response::InitProducerId(response)) => response,
-                Ok(_) => unreachable!("a coordinator answers what it is asked"),
-                Err(code) => response(Err(code)),
+            let subrequest = txn::InitProducerId { version, request: body };
+            return request.call_coordinator(view, Write, &id, subrequest, |answer| {
+                answer.unwrap_or_else(|code| response(Err(code)))
             });
         }
     }

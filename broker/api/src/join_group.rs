@@ -6,7 +6,7 @@
 //!
 //! Answered when the group has its next generation (rules 68, 69, 71 of `wire/PROTOCOL.md`).
 
-use ringlog_coordinators::group::{Event, Response};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::Read;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
@@ -19,10 +19,9 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: JoinGroupRequest) ->
     let member_id = body.member_id.clone();
     let client = request.client(view);
     let version = request.version;
-    let event = move |to| Event::Join { to, client, version, request: body };
-    request.call_group(view, Read, &id, event, move |answer| match answer {
-        Ok(Response::Join(response)) => response,
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+    let subrequest = group::Join { client, version, request: body };
+    request.call_coordinator(view, Read, &id, subrequest, move |answer| match answer {
+        Ok(response) => response,
         // Kafka refuses the client before it looks at the member id.
         Err(error_code @ ErrorCode::GroupAuthorizationFailed) => {
             JoinGroupResponse { error_code, ..Default::default() }

@@ -4,44 +4,37 @@
 
 use std::sync::Arc;
 
-use ringlog_coordinators::group::{Event, Filters, Response};
-use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_coordinators::group::{self, Filters};
 use ringlog_metadata::access::Operation::Describe;
 use ringlog_metadata::access::Resource;
-use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, View};
-use crate::coordinators::available;
+use crate::coordinators::{Responses, available};
 
 /// Answers a ListGroups request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListGroupsRequest) -> Outcome {
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
     let filters = Arc::new(Filters::of(&body));
-    let subrequest = move || {
-        let filters = Arc::clone(&filters);
-        CoordinatorRequest::Group(Box::new(move |to| Event::List { to, filters }))
-    };
-    let respond = move |view: &View<'_>, answers: Vec<_>| {
+    let subrequest = move || group::List { filters: Arc::clone(&filters) };
+    let respond = move |view: &View<'_>, answers: Responses<group::List>| {
         let mut response = together(answers);
         let view = view.lifted_by(Describe).unwrap_or(*view);
         response.groups.retain(|it| view.guard.allows(Describe, Resource::group(&it.group_id)));
         response
     };
-    request.call_each_coordinator(view, Kind::Groups, subrequest, respond)
+    request.call_each_coordinator(view, subrequest, respond)
 }
 
 /// Merges the lists of all coordinators.
-fn together(answers: Vec<Result<Answer, ErrorCode>>) -> ListGroupsResponse {
-    let groups = |answer: Answer| match answer.into_group() {
-        Response::List(list) => list.groups,
-        _ => unreachable!("a coordinator answers what it is asked"),
-    };
+fn together(
+    answers: impl IntoIterator<Item = Result<ListGroupsResponse, ErrorCode>>,
+) -> ListGroupsResponse {
     match available(answers) {
         Ok(lists) => ListGroupsResponse {
-            groups: lists.into_iter().flat_map(groups).collect(),
+            groups: lists.into_iter().flat_map(|list| list.groups).collect(),
             ..Default::default()
         },
         Err(error_code) => ListGroupsResponse { error_code, ..Default::default() },
@@ -54,13 +47,13 @@ mod tests {
 
     use super::*;
 
-    fn list(group_id: &str) -> Result<Answer, ErrorCode> {
+    fn list(group_id: &str) -> Result<ListGroupsResponse, ErrorCode> {
         let group = ListedGroup { group_id: group_id.to_owned(), ..Default::default() };
         let groups = vec![group];
-        Ok(Answer::Group(Response::List(ListGroupsResponse { groups, ..Default::default() })))
+        Ok(ListGroupsResponse { groups, ..Default::default() })
     }
 
-    fn told(answers: Vec<Result<Answer, ErrorCode>>) -> (ErrorCode, Vec<String>) {
+    fn told(answers: Vec<Result<ListGroupsResponse, ErrorCode>>) -> (ErrorCode, Vec<String>) {
         let told = together(answers);
         (told.error_code, told.groups.into_iter().map(|group| group.group_id).collect())
     }

@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringlog_coordinators::group::consumer::regex;
 use ringlog_coordinators::txn::settle::Finding;
-use ringlog_coordinators::txn::{Event, Filters, IdFilter, Response};
-use ringlog_coordinators::{Answer, CoordinatorRequest, txn};
+use ringlog_coordinators::txn::{self, Filters, IdFilter};
 use ringlog_metadata::access::Operation::{ClusterAction, Describe};
 use ringlog_metadata::access::{KeptRights, Resource};
 use ringlog_metadata::internal_topics::Kind;
@@ -19,7 +18,7 @@ use ringlog_wire::api::list_transactions::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, View};
-use crate::coordinators::available;
+use crate::coordinators::{Responses, available};
 
 /// The steps of matching that each id has for free. They suffice for a small expression and an id
 /// of 127 bytes, so that ordinary requests work with any number of ids.
@@ -62,11 +61,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListTransactionsRequ
     };
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
-    let subrequest = move || {
-        let filters = Arc::clone(&filters);
-        CoordinatorRequest::Transaction(Box::new(move |to| Event::List { to, filters }))
-    };
-    let respond = move |view: &View<'_>, answers: Vec<_>| {
+    let subrequest = move || txn::List { filters: Arc::clone(&filters) };
+    let respond = move |view: &View<'_>, answers: Responses<txn::List>| {
         if budget.is_exceeded() {
             let error_code = ErrorCode::InvalidRegularExpression;
             return ListTransactionsResponse { error_code, ..Default::default() };
@@ -76,7 +72,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListTransactionsRequ
         response.transaction_states.retain(|it| may_see(&it.transactional_id));
         response
     };
-    request.call_each_coordinator(view, Kind::Transactions, subrequest, respond)
+    request.call_each_coordinator(view, subrequest, respond)
 }
 
 /// Answers the questions of a partition's leader. Unlike a list, the answer leaves out no
@@ -97,16 +93,14 @@ fn inquire(
     if !own.iter().map(|it| it.index).eq(coordinators) {
         return Err(ErrorCode::NotCoordinator);
     }
-    let subrequest = move || {
-        let questions = questions.clone();
-        CoordinatorRequest::Transaction(Box::new(move |to| Event::Inquire { to, questions }))
-    };
-    let respond = move |_: &View<'_>, answers: Vec<_>| {
-        let greatest = |at| answers.iter().map(|it| Answer::finding(it, at)).max();
+    let subrequest = move || txn::Inquire { questions: questions.clone() };
+    let respond = move |_: &View<'_>, answers: Responses<txn::Inquire>| {
+        let answers: Vec<_> = answers.collect();
+        let greatest = |at| answers.iter().map(|it| Finding::in_answer(it, at)).max();
         let findings = (0..count).map(|at| greatest(at).unwrap_or(Finding::NoAnswer) as i8);
         ListTransactionsResponse { findings: findings.collect(), ..Default::default() }
     };
-    Ok(request.call_each_coordinator(view, Kind::Transactions, subrequest, respond))
+    Ok(request.call_each_coordinator(view, subrequest, respond))
 }
 
 /// Parses the request's filters. Also returns the state names that are unknown.
@@ -138,17 +132,16 @@ fn filters(
 
 /// Merges the lists of all coordinators, and adds the unknown state filters.
 fn together(
-    answers: Vec<Result<Answer, ErrorCode>>,
+    answers: impl IntoIterator<Item = Result<ListTransactionsResponse, ErrorCode>>,
     unknown_state_filters: Vec<String>,
 ) -> ListTransactionsResponse {
-    let transactions = |answer: Answer| match answer.into_transaction() {
-        Response::List(list) => list.transaction_states,
-        _ => unreachable!("a coordinator answers what it is asked"),
-    };
     match available(answers) {
         Ok(lists) => ListTransactionsResponse {
             unknown_state_filters,
-            transaction_states: lists.into_iter().flat_map(transactions).collect(),
+            transaction_states: lists
+                .into_iter()
+                .flat_map(|list| list.transaction_states)
+                .collect(),
             ..Default::default()
         },
         Err(error_code) => ListTransactionsResponse { error_code, ..Default::default() },
@@ -178,7 +171,7 @@ mod tests {
         let transaction_states = vec![Default::default()];
         let list = ListTransactionsResponse { transaction_states, ..Default::default() };
         for code in [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable] {
-            let answers = vec![Err(code), Ok(Answer::Transaction(Response::List(list.clone())))];
+            let answers = vec![Err(code), Ok(list.clone())];
             assert_eq!(together(answers, Vec::new()), list, "{code}");
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! Answered when the offsets are durable (rules 70, 73 of `wire/PROTOCOL.md`).
 
-use ringlog_coordinators::group::{Event, Response};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::Read;
 use ringlog_metadata::access::Resource;
 use ringlog_wire::api::offset_commit::{
@@ -33,13 +33,9 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetCommitRequ
     }
     let id = body.group_id.clone();
     let unheard = body.topics.clone();
-    let event = move |to| Event::Commit { to, version, request: body };
-    request.commit_offsets(view, &id, event, move |answer| {
-        let mut response = match answer {
-            Ok(Response::Commit(response)) => response,
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
-            Err(code) => refused(with_code(unheard, code)),
-        };
+    let subrequest = group::Commit { version, request: body };
+    request.commit_offsets(view, &id, subrequest, move |answer| {
+        let mut response = answer.unwrap_or_else(|code| refused(with_code(unheard, code)));
         response.topics.extend(refused(forbidden).topics);
         response
     })

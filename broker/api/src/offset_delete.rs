@@ -2,7 +2,7 @@
 //!
 //! Deletes committed offsets of partitions that no member of the group reads (KIP-496).
 
-use ringlog_coordinators::group::{Event, Response};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::{Delete, Read};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::ErrorCode;
@@ -21,15 +21,14 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetDeleteRequ
     } else {
         Vec::new()
     };
-    let event = move |to| Event::DeleteOffsets { to, request: body };
-    request.call_group(view, Delete, &id, event, |answer| match answer {
-        Ok(Response::DeleteOffsets(mut response)) => {
+    let subrequest = group::DeleteOffsets { request: body };
+    request.call_coordinator(view, Delete, &id, subrequest, |answer| match answer {
+        Ok(mut response) => {
             if response.error_code.is_none() {
                 response.topics.extend(forbidden.into_iter().map(refused));
             }
             response
         }
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => OffsetDeleteResponse { error_code, ..Default::default() },
     })
 }

@@ -4,11 +4,9 @@
 //!
 //! Offsets that are not known are -1 without an error (rule 73 of `wire/PROTOCOL.md`).
 
-use ringlog_coordinators::group::{Event, Response};
-use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::Describe;
 use ringlog_metadata::access::Resource;
-use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::api::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -17,6 +15,7 @@ use ringlog_wire::api::offset_fetch::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PARTITIONS_MAX, Request, View};
+use crate::coordinators::Responses;
 use crate::outcome::Weight;
 
 /// Answers an OffsetFetch request.
@@ -35,30 +34,22 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) 
     let forbidden: Vec<_> = groups.iter_mut().map(|it| take_forbidden(view, version, it)).collect();
     let subrequests = groups.into_iter().map(|group| {
         let id = group.group_id.clone();
-        let event = move |to| Event::Fetch { to, version, require_stable, group };
-        (id, CoordinatorRequest::Group(Box::new(event)))
+        (id, group::Fetch { version, require_stable, group })
     });
-    let respond = move |view: &View<'_>, answers: Vec<_>| {
+    let respond = move |view: &View<'_>, answers: Responses<group::Fetch>| {
         let groups = unheard.into_iter().zip(answers).map(|(group, answer)| match answer {
             // Version 1 has no group-level error code, so each partition gets the error.
-            Ok(Answer::Group(Response::Fetch(told))) if version == 1 => match told.error_code {
+            Ok(told) if version == 1 => match told.error_code {
                 ErrorCode::None => told,
                 code => refused(version, group, code),
             },
-            Ok(Answer::Group(Response::Fetch(told))) => told,
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            Ok(told) => told,
             Err(code) => refused(version, group, code),
         });
         let groups = groups.zip(forbidden).map(|(it, forbidden)| merge(view, it, forbidden));
         response(version, groups.collect())
     };
-    request.call_coordinators(
-        view,
-        (Describe, Kind::Groups),
-        subrequests,
-        Weight::LargeAnswers,
-        respond,
-    )
+    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
 }
 
 /// Takes the topics that the client may not describe out of a group's request, and returns their

@@ -7,6 +7,7 @@
 
 use ringlog_metadata::access::Operation::{ClusterAction, Describe};
 use ringlog_metadata::access::Resource;
+use ringlog_storage::epochs::EpochEnd;
 use ringlog_wire::api::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
@@ -14,7 +15,7 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, View};
-use crate::partitions::{Answer, Answers, PartitionRequest};
+use crate::partitions::{FindEpochEnd, Operations, Results};
 
 /// Answers an OffsetForLeaderEpoch request.
 pub fn handle(
@@ -22,17 +23,17 @@ pub fn handle(
     request: &Request<'_>,
     body: OffsetForLeaderEpochRequest,
 ) -> Outcome {
-    let mut subrequests = Vec::new();
+    let mut subrequests = Operations::new();
     let view = view.lifted_by(ClusterAction).unwrap_or(*view);
     for topic in &body.topics {
         let world = view.open(Describe, Resource::topic(&topic.topic));
         for partition in &topic.partitions {
-            let subrequest = PartitionRequest::EpochEnd {
+            let subrequest = FindEpochEnd {
                 current_epoch: partition.current_leader_epoch,
                 epoch: partition.leader_epoch,
             };
             let placed = world.and_then(|it| it.placed(&topic.topic, partition.partition));
-            subrequests.push(placed.map(|(of, place)| (of, place, subrequest)));
+            subrequests.push(placed, subrequest);
         }
     }
     request.call_partitions(subrequests, move |answers| response(&body, answers))
@@ -40,7 +41,7 @@ pub fn handle(
 
 fn response(
     request: &OffsetForLeaderEpochRequest,
-    answers: Answers,
+    answers: Results<FindEpochEnd>,
 ) -> OffsetForLeaderEpochResponse {
     let mut answers = answers.into_iter();
     let topics = request.topics.iter().map(|topic| OffsetForLeaderTopicResult {
@@ -55,14 +56,13 @@ fn response(
     OffsetForLeaderEpochResponse { throttle_time_ms: 0, topics: topics.collect() }
 }
 
-fn epoch_end(partition: i32, answer: Result<Answer, ErrorCode>) -> EpochEndOffset {
+fn epoch_end(partition: i32, answer: Result<Option<EpochEnd>, ErrorCode>) -> EpochEndOffset {
     let none = EpochEndOffset { partition, ..EpochEndOffset::default() };
     match answer {
-        Ok(Answer::EpochEnd(Some(end))) => {
+        Ok(Some(end)) => {
             EpochEndOffset { leader_epoch: end.epoch, end_offset: end.end_offset, ..none }
         }
-        Ok(Answer::EpochEnd(None)) => none,
-        Ok(_) => panic!("a question for an epoch's end is answered with one"),
+        Ok(None) => none,
         Err(error_code) => EpochEndOffset { error_code, ..none },
     }
 }

@@ -16,7 +16,9 @@ use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
 
 use crate::describe_share_group_offsets::ShareOffsetsCall;
-use crate::partitions::{Answers, OffsetFound, OffsetLookup, PartitionRequests};
+use crate::partitions::{
+    Answers, OffsetFound, OffsetLookup, Operations, PartitionOperation, PartitionRequests, Results,
+};
 use crate::request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, Request};
 use crate::world::World;
 
@@ -178,15 +180,26 @@ impl Request<'_> {
 
     /// Sends requests to partitions, and replies with the response that `respond` builds from their
     /// results.
-    pub fn call_partitions<R: Message>(
+    pub fn call_partitions<Q: PartitionOperation, R: Message>(
         &self,
-        subrequests: PartitionRequests,
-        respond: impl FnOnce(Answers) -> R + 'static,
+        subrequests: Operations<Q>,
+        respond: impl FnOnce(Results<Q>) -> R + 'static,
     ) -> Outcome {
-        if subrequests.len() > PARTITIONS_MAX {
+        if subrequests.untyped.len() > PARTITIONS_MAX {
             return Outcome::too_many_partitions(self.api);
         }
-        let respond = self.respond(respond);
-        Outcome::CallPartitions(PartitionCall { subrequests, respond })
+        self.call_partitions_unlimited(subrequests, respond)
+    }
+
+    /// Like [`Request::call_partitions`], for a request that may concern all partitions.
+    pub fn call_partitions_unlimited<Q: PartitionOperation, R: Message>(
+        &self,
+        subrequests: Operations<Q>,
+        respond: impl FnOnce(Results<Q>) -> R + 'static,
+    ) -> Outcome {
+        let respond = self.respond(|answers: Answers| {
+            respond(answers.into_iter().map(|answer| answer.map(Q::response)).collect())
+        });
+        Outcome::CallPartitions(PartitionCall { subrequests: subrequests.untyped, respond })
     }
 }

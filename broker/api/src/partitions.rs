@@ -1,5 +1,7 @@
 //! The operations that API handlers can request from a partition, and their results.
 
+use std::marker::PhantomData;
+
 use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_partition::datadir::homes::Extent;
 use ringlog_partition::topics::Place;
@@ -8,21 +10,98 @@ use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
 
-/// An operation on a partition.
-#[allow(missing_docs, reason = "each variant says what its fields are for")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PartitionRequest {
-    /// Finds where leader epoch `epoch` ends. `current_epoch` is the client's current leader epoch,
-    /// or -1.
-    EpochEnd { current_epoch: i32, epoch: i32 },
-    /// Deletes all records before this offset on all live replicas. -1 means the high watermark.
-    DeleteRecords { before: i64, timeout_ms: i32 },
-    /// The partition's idempotent producers.
-    Producers,
-    /// The total size of the partition's segments.
-    Size,
-    /// Writes a marker that ends a producer's transaction. `version` is the transaction version.
-    WriteMarker { marker: Marker, version: i8, source: MarkerSource },
+/// An operation on a partition that names the type of its result.
+pub trait PartitionOperation: 'static {
+    /// What the partition answers.
+    type Response;
+
+    /// The operation in the form in which it travels to its partition.
+    fn untyped(self) -> PartitionRequest;
+
+    /// Takes the result out of the answer to an operation of this type.
+    ///
+    /// # Panics
+    /// If the answer belongs to another type of operation.
+    fn response(answer: Answer) -> Self::Response;
+}
+
+/// Pairs each operation with its result, and defines the enums in which both cross shards.
+macro_rules! operations {
+    ($($operation:ident => $response:ty,)+) => {
+        /// Any operation on a partition.
+        #[allow(missing_docs, reason = "an operation is described at its type")]
+        #[derive(Clone, Copy, Debug)]
+        pub enum PartitionRequest {
+            $($operation($operation),)+
+        }
+
+        /// The result of the [`PartitionRequest`] of the same name.
+        #[allow(missing_docs, reason = "a result is described at its operation")]
+        #[derive(Clone, Debug)]
+        pub enum Answer {
+            $($operation($response),)+
+        }
+
+        $(impl PartitionOperation for $operation {
+            type Response = $response;
+
+            fn untyped(self) -> PartitionRequest {
+                PartitionRequest::$operation(self)
+            }
+
+            fn response(answer: Answer) -> $response {
+                let Answer::$operation(response) = answer else {
+                    panic!("a partition has answered with the result of another operation")
+                };
+                response
+            }
+        })+
+    };
+}
+
+operations! {
+    FindEpochEnd => Option<EpochEnd>,
+    DeleteRecords => i64,
+    ListProducers => Vec<ProducerState>,
+    MeasureSize => Extent,
+    WriteMarker => (),
+}
+
+/// Finds where a leader epoch ends. The result is `None` if no such epoch is known.
+#[derive(Clone, Copy, Debug)]
+pub struct FindEpochEnd {
+    /// The client's current leader epoch, or -1.
+    pub current_epoch: i32,
+    /// The epoch whose end is wanted.
+    pub epoch: i32,
+}
+
+/// Deletes the oldest records on all live replicas. The result is the new log start offset.
+#[derive(Clone, Copy, Debug)]
+pub struct DeleteRecords {
+    /// The first offset to keep. -1 means the high watermark.
+    pub before: i64,
+    /// How long to wait for the followers.
+    pub timeout_ms: i32,
+}
+
+/// Lists the partition's idempotent producers, in ascending order of producer id.
+#[derive(Clone, Copy, Debug)]
+pub struct ListProducers;
+
+/// Finds the total size of the partition's segments.
+#[derive(Clone, Copy, Debug)]
+pub struct MeasureSize;
+
+/// Ends a producer's transaction. The result arrives when the marker is replicated.
+#[derive(Clone, Copy, Debug)]
+pub struct WriteMarker {
+    /// The marker.
+    pub marker: Marker,
+    /// The transaction version.
+    pub version: i8,
+    /// Who asks for the marker.
+    pub source: MarkerSource,
 }
 
 /// Who asks for a marker.
@@ -40,23 +119,32 @@ pub enum MarkerSource {
 /// looking the partition up.
 pub type PartitionRequests = Vec<Result<(TopicPartition, Place, PartitionRequest), ErrorCode>>;
 
-/// The result of an operation. The variant corresponds to the operation.
-#[derive(Clone, Debug)]
-pub enum Answer {
-    /// The result of [`PartitionRequest::EpochEnd`], or `None` if no such epoch is known.
-    EpochEnd(Option<EpochEnd>),
-    /// The result of [`PartitionRequest::DeleteRecords`]: the new log start offset.
-    LowWatermark(i64),
-    /// The result of [`PartitionRequest::Producers`], in ascending order of producer id.
-    Producers(Vec<ProducerState>),
-    /// The result of [`PartitionRequest::Size`].
-    Size(Extent),
-    /// The result of [`PartitionRequest::WriteMarker`]: the marker is replicated.
-    Written,
-}
-
 /// All results, in the order of the operations.
 pub type Answers = Vec<Result<Answer, ErrorCode>>;
+
+/// The results of operations of type `Q`, in the order of the operations.
+pub type Results<Q> = Vec<Result<<Q as PartitionOperation>::Response, ErrorCode>>;
+
+/// The operations that a handler sends to partitions. All have the type `Q`.
+pub struct Operations<Q> {
+    pub(super) untyped: PartitionRequests,
+    operation: PhantomData<Q>,
+}
+
+impl<Q: PartitionOperation> Operations<Q> {
+    pub(super) fn new() -> Operations<Q> {
+        Operations { untyped: Vec::new(), operation: PhantomData }
+    }
+
+    /// Adds an operation. If looking its partition up has failed, that error becomes its result.
+    pub(super) fn push(
+        &mut self,
+        placed: Result<(TopicPartition, Place), ErrorCode>,
+        operation: Q,
+    ) {
+        self.untyped.push(placed.map(|(of, place)| (of, place, operation.untyped())));
+    }
+}
 
 /// What ListOffsets asks of one partition.
 #[derive(Clone, Copy, Debug)]

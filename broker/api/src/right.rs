@@ -96,6 +96,13 @@ pub fn completed(outcome: Outcome, complete: Complete) -> Outcome {
             Box::new(|world, envelope, result| completed(after(world, envelope, result), complete)),
         ),
         Outcome::Close(why) => Outcome::Close(why),
-        _ => unreachable!("a request that is screened is answered or forwarded"),
+        Outcome::CallCoordinators(_)
+        | Outcome::CallPartitions(_)
+        | Outcome::FindOffsets(..)
+        | Outcome::ReadShareOffsets(_)
+        | Outcome::Diagnose(_)
+        | Outcome::TakeProducerId(_) => {
+            unreachable!("a request that is screened is answered or forwarded")
+        }
     }
 }

@@ -1,18 +1,16 @@
 //! ShareGroupDescribe · key 77 · v1 (KIP-932)
 
-use ringlog_coordinators::group::{Event, Response, share};
-use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_coordinators::group::share;
 use ringlog_metadata::access::Operation::Describe;
 use ringlog_metadata::access::Resource;
-use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_group_describe::{
     DescribedGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
 
 use super::{Outcome, Request, View};
-use crate::coordinators::each_once;
-use crate::outcome::{CoordinatorAnswers, Weight};
+use crate::coordinators::{Responses, each_once};
+use crate::outcome::Weight;
 
 /// Answers a ShareGroupDescribe request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupDescribeRequest) -> Outcome {
@@ -25,21 +23,16 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupDescribeRe
     }
     let subrequests = ids.clone().into_iter().map(|id| {
         let group_id = id.clone();
-        let event = move |to| Event::Share(share::Event::Describe { to, group_id });
-        (id, CoordinatorRequest::Group(Box::new(event)))
+        (id, share::Describe { group_id })
     });
-    let respond = move |view: &View<'_>, answers: CoordinatorAnswers| {
+    let respond = move |view: &View<'_>, answers: Responses<share::Describe>| {
         let groups = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
-            Ok(Answer::Group(Response::Share(share::Response::Describe(group)))) => {
-                shown(view, group, with_operations)
-            }
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            Ok(group) => shown(view, group, with_operations),
             Err(code) => refused(id, code),
         });
         ShareGroupDescribeResponse { throttle_time_ms: 0, groups: groups.collect() }
     };
-    let right = (Describe, Kind::Groups);
-    request.call_coordinators(view, right, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
 }
 
 /// The group as the client may see it: not at all, if it is assigned a topic that is hidden.

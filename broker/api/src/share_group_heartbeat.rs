@@ -1,6 +1,6 @@
 //! ShareGroupHeartbeat · key 76 · v1 (KIP-932)
 
-use ringlog_coordinators::group::{Event, Response, share};
+use ringlog_coordinators::group::share;
 use ringlog_metadata::access::Operation::{Describe, Read};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::ErrorCode;
@@ -21,12 +21,9 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupHeartbeatR
     }
     let id = body.group_id.clone();
     let client = request.client(view);
-    let event = move |to| Event::Share(share::Event::Heartbeat { to, client, request: body });
-    request.call_group(view, Read, &id, event, move |answer| match answer {
-        Ok(Response::Share(share::Response::Heartbeat(response))) => response,
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
-        Err(code) => refused(code),
-    })
+    let subrequest = share::Heartbeat { client, request: body };
+    request
+        .call_coordinator(view, Read, &id, subrequest, move |answer| answer.unwrap_or_else(refused))
 }
 
 fn check(view: &View<'_>, body: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCode> {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_coordinators::group::share::{PartitionId, StateResults};
-use ringlog_coordinators::group::{Event, Response, share};
+use ringlog_coordinators::group::{GroupError, share};
 use ringlog_coordinators::share::state::{NO_START_OFFSET, StateError};
 use ringlog_metadata::access::Operation::{Delete, Read};
 use ringlog_metadata::access::{Operation, Resource};
@@ -59,13 +59,11 @@ fn readable(view: &View<'_>, name: &str) -> Result<(Uuid, i32), ErrorCode> {
     Ok((topic.id, topic.partitions.len() as i32))
 }
 
-fn results_of(answer: Result<Response, ErrorCode>) -> Result<StateResults, StateError> {
-    match answer.map_err(explained)? {
-        Response::Share(share::Response::Offsets(results)) => {
-            results.map_err(|error| StateError { code: error.code, message: Some(error.message) })
-        }
-        _ => unreachable!("a coordinator answers what it is asked"),
-    }
+fn results_of(
+    answer: Result<Result<StateResults, GroupError>, ErrorCode>,
+) -> Result<StateResults, StateError> {
+    let results = answer.map_err(explained)?;
+    results.map_err(|error| StateError { code: error.code, message: Some(error.message) })
 }
 
 /// Answers an AlterShareGroupOffsets request.
@@ -106,8 +104,8 @@ pub fn alter(
     // As in Kafka, the topics that the coordinator does not see come first.
     responses.sort_by_key(|it| !it.topic_id.is_zero());
     let id = group_id.clone();
-    let event = move |to| Event::Share(share::Event::AlterOffsets { to, group_id, offsets });
-    request.call_group(view, Read, &id, event, move |answer| {
+    let subrequest = share::AlterOffsets { group_id, offsets };
+    request.call_coordinator(view, Read, &id, subrequest, move |answer| {
         let results = match results_of(answer) {
             Ok(results) => results,
             Err(error) => {
@@ -165,8 +163,8 @@ pub fn delete(
     let ids: Vec<_> = names.iter().map(|name| readable(view, name).map(|it| it.0)).collect();
     let id = group_id.clone();
     let topics = ids.iter().flatten().copied().collect();
-    let event = move |to| Event::Share(share::Event::DeleteOffsets { to, group_id, topics });
-    request.call_group(view, Delete, &id, event, move |answer| {
+    let subrequest = share::DeleteOffsets { group_id, topics };
+    request.call_coordinator(view, Delete, &id, subrequest, move |answer| {
         let topics = names.into_iter().zip(ids);
         let results = match results_of(answer) {
             Ok(results) => results,

@@ -1,17 +1,15 @@
 //! StreamsGroupDescribe · key 89 · v0 (KIP-1071)
 
-use ringlog_coordinators::group::{Event, Response, streams};
-use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_coordinators::group::streams;
 use ringlog_metadata::access::Operation::Describe;
 use ringlog_metadata::access::Resource;
-use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::api::streams_group_describe::{
     DescribedGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, View};
-use crate::coordinators::each_once;
+use crate::coordinators::{Responses, each_once};
 use crate::outcome::Weight;
 
 /// Answers a StreamsGroupDescribe request.
@@ -27,23 +25,16 @@ pub fn handle(
         let refusal = StreamsGroupDescribeResponse { throttle_time_ms: 0, groups };
         return Outcome::Reply(request.reply_to().answer(&refusal));
     }
-    let subrequests = ids.clone().into_iter().map(|id| {
-        let asked = id.clone();
-        let event = move |to| Event::Streams(streams::Event::Describe(to, id));
-        (asked, CoordinatorRequest::Group(Box::new(event)))
-    });
-    let respond = move |view: &View<'_>, answers: Vec<_>| {
+    let subrequests =
+        ids.clone().into_iter().map(|id| (id.clone(), streams::Describe { group_id: id }));
+    let respond = move |view: &View<'_>, answers: Responses<streams::Describe>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
-            Ok(Answer::Group(Response::StreamsDescribe(told))) => {
-                shown(view, told, with_operations)
-            }
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            Ok(told) => shown(view, told, with_operations),
             Err(code) => refused(id, code),
         });
         StreamsGroupDescribeResponse { throttle_time_ms: 0, groups: each.collect() }
     };
-    let right = (Describe, Kind::Groups);
-    request.call_coordinators(view, right, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(view, Describe, subrequests, Weight::LargeAnswers, respond)
 }
 
 /// A group as this client gets it. The whole group is refused if its topology has a topic that the

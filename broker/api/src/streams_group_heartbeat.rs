@@ -3,8 +3,8 @@
 //! The coordinator checks the right to create internal topics, because only it knows which of them
 //! are missing.
 
+use ringlog_coordinators::group::GroupError;
 use ringlog_coordinators::group::streams::{Heartbeat, topology};
-use ringlog_coordinators::group::{Event, GroupError, Response, streams};
 use ringlog_metadata::access::Operation::{Describe, Read};
 use ringlog_metadata::access::{Resource, Subject};
 use ringlog_wire::ErrorCode;
@@ -33,12 +33,9 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
     }
     let id = body.group_id.clone();
     let subject = Subject { principal: request.principal.clone(), host: request.peer };
-    let call = Box::new(Heartbeat { client: request.client(view), subject, request: body });
-    let event = move |to| Event::Streams(streams::Event::Heartbeat(to, call));
-    request.call_group(view, Read, &id, event, |answer| match answer {
-        Ok(Response::StreamsHeartbeat(response)) => response,
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
-        Err(code) => refused((code, None)),
+    let subrequest = Box::new(Heartbeat { client: request.client(view), subject, request: body });
+    request.call_coordinator(view, Read, &id, subrequest, |answer| {
+        answer.unwrap_or_else(|code| refused((code, None)))
     })
 }
 

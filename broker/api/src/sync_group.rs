@@ -5,7 +5,7 @@
 //!
 //! Answered once the group's leader has sent the assignment.
 
-use ringlog_coordinators::group::{Event, Response};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::Read;
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::error::ErrorCode;
@@ -20,10 +20,9 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: SyncGroupRequest) ->
         return Outcome::Reply(request.reply_to().answer(&response));
     }
     let id = body.group_id.clone();
-    let event = move |to| Event::Sync { to, request: body };
-    request.call_group(view, Read, &id, event, |answer| match answer {
-        Ok(Response::Sync(response)) => response,
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+    let subrequest = group::SyncGroup { request: body };
+    request.call_coordinator(view, Read, &id, subrequest, |answer| match answer {
+        Ok(response) => response,
         // This is the only retriable code that Java consumers handle here.
         Err(ErrorCode::CoordinatorLoadInProgress) => refused(ErrorCode::RebalanceInProgress),
         Err(error_code) => refused(error_code),

@@ -12,7 +12,8 @@ use ringlog_wire::link;
 use ringlog_wire::message::Message;
 
 use self::Forwarding::{AfterChecks, Always, Never};
-use self::Handler::{Fetch, Plain, Produce, Share, Stateless, Viewing};
+use self::Function::{Plain, Stateless, Viewing};
+use self::Handler::{Fetch, Produce, Share};
 use super::{
     Outcome, Request, View, World, acls, add_offsets_to_txn, add_partitions_to_txn, alter_configs,
     alter_replica_log_dirs, api_versions, client_quotas, consumer_group_describe,
@@ -45,6 +46,13 @@ pub enum Handler {
     /// `node::replication` runs the request, which is a report on a peer link and gets no
     /// response.
     Link,
+    /// A function decides what the shard has to do.
+    Function(Function),
+}
+
+/// A handler that turns a request into an [`Outcome`].
+#[derive(Clone, Copy, Debug)]
+pub enum Function {
     /// A function of the request and of the shard's view of the cluster.
     Plain(fn(&World, &Request<'_>) -> Outcome),
     /// A function of the request alone.
@@ -53,16 +61,13 @@ pub enum Handler {
     Viewing(fn(&View<'_>, &Request<'_>) -> Outcome),
 }
 
-impl Handler {
-    /// Runs a handler that is a function.
+impl Function {
+    /// Runs the handler.
     pub fn run(self, world: &World, request: &Request<'_>) -> Outcome {
         match self {
             Plain(handle) => handle(world, request),
             Stateless(handle) => handle(request),
             Viewing(handle) => handle(&View::new(world, request), request),
-            Produce | Fetch | Share | Handler::Link => {
-                unreachable!("the node runs these requests itself")
-            }
         }
     }
 }
@@ -143,11 +148,18 @@ const fn cluster(operations: &'static [Operation], refuse: Refuse) -> Right {
 
 /// A row of an API that brokers serve. The build fails if the right is left to a handler that could
 /// reach the world without a check.
-const fn row(api: &'static Api, right: Right, handler: Handler) -> Row {
-    let checks_itself = matches!(handler, Viewing(_) | Produce | Fetch | Share);
+const fn served(api: &'static Api, right: Right, handler: Handler) -> Row {
+    let is_function = matches!(handler, Handler::Function(_));
+    assert!(is_function || !matches!(right, Screened(..)), "only a function gets a screened body");
+    let checks_itself = matches!(handler, Handler::Function(Viewing(_)) | Produce | Fetch | Share);
     assert!(checks_itself == matches!(right, Viewed(_)), "the handler must fit the right");
     assert!(!matches!(right, Right::Checked(_)), "on a broker, the handler takes a view");
     Row { handler: Some(handler), ..unserved(api, right) }
+}
+
+/// Like [`served`], for an API whose handler is a function.
+const fn row(api: &'static Api, right: Right, function: Function) -> Row {
+    served(api, right, Handler::Function(function))
 }
 
 /// A row of an API that brokers always forward to the controller.
@@ -277,10 +289,10 @@ impl Row {
 /// Every API that is served, ascending by key.
 #[rustfmt::skip]
 pub static TABLE: &[Row] = &[
-    row(&wire::produce::API,
+    served(&wire::produce::API,
         Viewed("Write on the topic, and on the transactional id of transactional records"),
         Produce),
-    row(&wire::fetch::API,
+    served(&wire::fetch::API,
         Viewed("Read on the topic; for a follower, ClusterAction on the cluster"), Fetch)
         .and_controllers_with(cluster(&[ClusterAction], denied::fetch), controller::fetch)
         .large_reply(),
@@ -449,8 +461,9 @@ pub static TABLE: &[Row] = &[
     row(&wire::share_group_describe::API,
         Viewed("Describe on the group and on its assigned topics"),
         Viewing(decoded!(share_group_describe::handle))).large_reply(),
-    row(&wire::share_fetch::API, Viewed("Read on the group and on the topic"), Share).large_reply(),
-    row(&wire::share_acknowledge::API, Viewed("Read on the group and on the topic"), Share)
+    served(&wire::share_fetch::API, Viewed("Read on the group and on the topic"), Share)
+        .large_reply(),
+    served(&wire::share_acknowledge::API, Viewed("Read on the group and on the topic"), Share)
         .large_reply(),
     forwarded(&wire::add_raft_voter::API, cluster(&[Alter], denied::forwarded),
         controller::add_voter),
@@ -487,7 +500,7 @@ const fn share_state<A: StateApi>() -> Row {
 }
 
 /// Ringlog's own API for peer links. It is not in [`TABLE`], because clients are not told of it.
-static LINK: Row = row(&link::API, cluster(&[ClusterAction], denied::close), Handler::Link);
+static LINK: Row = served(&link::API, cluster(&[ClusterAction], denied::close), Handler::Link);
 
 /// One more than the largest key that the table has room for.
 const KEYS: usize = 128;

@@ -7,7 +7,7 @@
 //! the offsets. They take effect when the transaction's commit marker arrives (rules 40, 41 of
 //! `wire/PROTOCOL.md`).
 
-use ringlog_coordinators::group::{Event, Response};
+use ringlog_coordinators::group;
 use ringlog_metadata::access::Operation::{Read, Write};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::api::txn_offset_commit::{
@@ -38,11 +38,10 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: TxnOffsetCommitR
     }
     let id = body.group_id.clone();
     let unheard = body.topics.clone();
-    let event = move |to| Event::TxnCommit { to, version, request: body };
-    request.commit_offsets(view, &id, event, move |answer| {
+    let subrequest = group::TxnCommit { version, request: body };
+    request.commit_offsets(view, &id, subrequest, move |answer| {
         let mut response = match answer {
-            Ok(Response::TxnCommit(response)) => response,
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            Ok(response) => response,
             // Clients before version 2 do not know COORDINATOR_LOAD_IN_PROGRESS.
             Err(ErrorCode::CoordinatorLoadInProgress) if version < 2 => {
                 refused(with_code(unheard, ErrorCode::CoordinatorNotAvailable))

@@ -13,12 +13,12 @@ use ringlog_wire::api::write_txn_markers::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, World, denied};
-use crate::partitions::{Answers, MarkerSource, PartitionRequest};
+use crate::partitions::{MarkerSource, Operations, Results, WriteMarker};
 
 /// Answers a WriteTxnMarkers request.
 pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest) -> Outcome {
     let source = source_of(world, request);
-    let mut subrequests = Vec::new();
+    let mut subrequests = Operations::new();
     for ending in &body.markers {
         let marker = Marker {
             producer_id: ending.producer_id,
@@ -27,11 +27,11 @@ pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest
             coordinator_epoch: ending.coordinator_epoch,
         };
         let version = ending.transaction_version;
-        let subrequest = PartitionRequest::WriteMarker { marker, version, source };
+        let subrequest = WriteMarker { marker, version, source };
         for topic in &ending.topics {
-            subrequests.extend(topic.partition_indexes.iter().map(|index| {
-                world.placed(&topic.name, *index).map(|(of, place)| (of, place, subrequest))
-            }));
+            for index in &topic.partition_indexes {
+                subrequests.push(world.placed(&topic.name, *index), subrequest);
+            }
         }
     }
     request.call_partitions(subrequests, move |answers| response(&body, answers))
@@ -70,7 +70,10 @@ struct Written<'a> {
 
 /// Builds a response with one result per producer. Given several results, Kafka's coordinator would
 /// read only the last, and wait for the other partitions for ever.
-fn response(request: &WriteTxnMarkersRequest, answers: Answers) -> WriteTxnMarkersResponse {
+fn response(
+    request: &WriteTxnMarkersRequest,
+    answers: Results<WriteMarker>,
+) -> WriteTxnMarkersResponse {
     let mut all = Vec::with_capacity(answers.len());
     let mut answers = answers.into_iter();
     for ending in &request.markers {

@@ -72,7 +72,7 @@ impl Clock {
 
     /// Converts the timestamps in a leader's questions to the steady clock.
     pub fn read_questions(self, event: &mut txn::Event) {
-        if let txn::Event::Inquire { questions, .. } = event {
+        if let txn::Event::Inquire(_, txn::Inquire { questions }) = event {
             for it in questions.iter_mut() {
                 self.of_wall(&mut it.timestamp);
             }

@@ -13,6 +13,7 @@ pub mod group;
 mod machine;
 pub mod memory;
 mod replay;
+mod request;
 mod settings;
 pub mod share;
 #[cfg(test)]
@@ -26,6 +27,7 @@ pub use machine::{
     Answer, Command, CoordinatorRequest, Decision, Event, Machine, QueryKind, StepContext,
 };
 pub use replay::{Read, Replay, Replayed, replay};
+pub use request::TypedRequest;
 use ringlog_metadata::group_config::{ShareSettings, StreamsSettings};
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_wire::Uuid;

@@ -10,6 +10,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use crate::group::{self, Groups};
 use crate::memory::Memory;
 use crate::replay::{Read, Replayed};
+use crate::request::wrong_answer;
 use crate::share::coordinator::{Environment, ShareStates};
 use crate::share::state::{ShareKey, StateError, StateRequest, StateResult};
 use crate::txn::{self, Markers, Transactions};
@@ -51,7 +52,7 @@ impl Event {
     /// Whether handling this event takes time in proportion to the coordinator's whole state.
     pub fn visits_everything(&self) -> bool {
         match self {
-            Event::Transaction(txn::Event::Inquire { questions, .. }) => {
+            Event::Transaction(txn::Event::Inquire(_, txn::Inquire { questions })) => {
                 questions.iter().any(|it| it.is_abandoned)
             }
             _ => self.query() == Some(QueryKind::List),
@@ -65,12 +66,12 @@ impl Event {
             Event::Group(group::Event::Streams(group::streams::Event::Describe(..))) => {
                 Some(QueryKind::Lookup)
             }
-            Event::Group(List { .. }) | Event::Transaction(txn::Event::List { .. }) => {
+            Event::Group(List(..)) | Event::Transaction(txn::Event::List(..)) => {
                 Some(QueryKind::List)
             }
-            Event::Group(Describe { .. } | ConsumerDescribe { .. } | Fetch { .. })
+            Event::Group(Describe(..) | ConsumerDescribe(..) | Fetch(..))
             | Event::Share(_, _, StateRequest::Summary)
-            | Event::Transaction(txn::Event::Describe { .. }) => Some(QueryKind::Lookup),
+            | Event::Transaction(txn::Event::Describe(..)) => Some(QueryKind::Lookup),
             Event::Group(group::Event::Share(it)) if it.is_query() => Some(QueryKind::Lookup),
             _ => None,
         }
@@ -100,14 +101,6 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// What an answer to [`txn::Event::Inquire`] says about the question at this position.
-    pub fn finding<E>(answer: &Result<Answer, E>, at: usize) -> txn::settle::Finding {
-        match answer {
-            Ok(Answer::Transaction(txn::Response::Findings(all))) if at < all.len() => all[at],
-            _ => txn::settle::Finding::NoAnswer,
-        }
-    }
-
     /// The approximate bytes of memory that the response takes. Only responses that can be large
     /// are measured.
     pub fn bytes(&self) -> usize {
@@ -118,27 +111,11 @@ impl Answer {
         }
     }
 
-    /// Unwraps the response of a group coordinator.
-    pub fn into_group(self) -> group::Response {
-        match self {
-            Answer::Group(response) => response,
-            _ => unreachable!("a coordinator of groups was asked"),
-        }
-    }
-
-    /// Unwraps the response of a transaction coordinator.
-    pub fn into_transaction(self) -> txn::Response {
-        match self {
-            Answer::Transaction(response) => response,
-            _ => unreachable!("a coordinator of transactions was asked"),
-        }
-    }
-
     /// The response of a share coordinator, or the error that kept it from answering.
     pub fn state_result(answer: Result<Answer, ErrorCode>) -> StateResult {
         match answer {
             Ok(Answer::Share(result)) => result,
-            Ok(_) => unreachable!("a share coordinator was asked"),
+            Ok(Answer::Group(_) | Answer::Transaction(_)) => wrong_answer("StateRequest"),
             Err(code) => Err(StateError { code, message: None }),
         }
     }

@@ -62,122 +62,24 @@ pub struct DeletedTopic {
 }
 
 /// An input to the group coordinator of one partition.
+#[allow(missing_docs, reason = "a request is described at its type")]
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// JoinGroup.
-    Join {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's sender.
-        client: Client,
-        /// The request's version.
-        version: i16,
-        /// The request.
-        request: JoinGroupRequest,
-    },
-    /// SyncGroup.
-    Sync {
-        /// The request to answer.
-        to: Ticket,
-        /// The request.
-        request: SyncGroupRequest,
-    },
-    /// Heartbeat.
-    Heartbeat {
-        /// The request to answer.
-        to: Ticket,
-        /// The request.
-        request: HeartbeatRequest,
-    },
-    /// LeaveGroup.
-    Leave {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's version: up to 2 the request names one member.
-        version: i16,
-        /// The request.
-        request: LeaveGroupRequest,
-    },
-    /// ConsumerGroupHeartbeat.
-    ConsumerHeartbeat {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's sender.
-        client: Client,
-        /// The request's version. From version 1 on, members generate their own ids.
-        version: i16,
-        /// The request.
-        request: ConsumerGroupHeartbeatRequest,
-    },
-    /// One group of a ConsumerGroupDescribe.
-    ConsumerDescribe {
-        /// The request to answer.
-        to: Ticket,
-        /// The group id.
-        group_id: String,
-    },
+    Join(Ticket, Join),
+    Sync(Ticket, SyncGroup),
+    Heartbeat(Ticket, Heartbeat),
+    Leave(Ticket, Leave),
+    ConsumerHeartbeat(Ticket, ConsumerHeartbeat),
+    ConsumerDescribe(Ticket, ConsumerDescribe),
     /// An event for a streams group.
     Streams(streams::Event),
-    /// OffsetCommit.
-    Commit {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's version.
-        version: i16,
-        /// The request.
-        request: OffsetCommitRequest,
-    },
-    /// TxnOffsetCommit. The runtime must already have checked the producer's epoch and transaction,
-    /// because the coordinator cannot undo a commit that the log refuses.
-    TxnCommit {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's version.
-        version: i16,
-        /// The request.
-        request: TxnOffsetCommitRequest,
-    },
-    /// One group of an OffsetFetch.
-    Fetch {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's version.
-        version: i16,
-        /// Whether to answer UNSTABLE_OFFSET_COMMIT for offsets in open transactions.
-        require_stable: bool,
-        /// The group and the requested topics. Null means all topics.
-        group: OffsetFetchRequestGroup,
-    },
-    /// ListGroups.
-    List {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's filters, which all coordinators share.
-        filters: Arc<Filters>,
-    },
-    /// One group of a DescribeGroups.
-    Describe {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's version: from 6 an unknown group is an error.
-        version: i16,
-        /// The group id.
-        group_id: String,
-    },
-    /// One group of a DeleteGroups.
-    Delete {
-        /// The request to answer.
-        to: Ticket,
-        /// The group id.
-        group_id: String,
-    },
-    /// OffsetDelete.
-    DeleteOffsets {
-        /// The request to answer.
-        to: Ticket,
-        /// The request.
-        request: OffsetDeleteRequest,
-    },
+    Commit(Ticket, Commit),
+    TxnCommit(Ticket, TxnCommit),
+    Fetch(Ticket, Fetch),
+    List(Ticket, List),
+    Describe(Ticket, Describe),
+    Delete(Ticket, Delete),
+    DeleteOffsets(Ticket, DeleteOffsets),
     /// A transaction marker is written to the partition's log. This event gets no reply.
     EndTransaction {
         /// The id of the transaction's producer.
@@ -191,6 +93,130 @@ pub enum Event {
     TopicsDeleted(Vec<DeletedTopic>),
     /// An event for a share group.
     Share(share::Event),
+}
+
+impl From<streams::Event> for Event {
+    fn from(event: streams::Event) -> Event {
+        Event::Streams(event)
+    }
+}
+
+impl From<share::Event> for Event {
+    fn from(event: share::Event) -> Event {
+        Event::Share(event)
+    }
+}
+
+/// JoinGroup.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Join {
+    /// The request's sender.
+    pub client: Client,
+    /// The request's version.
+    pub version: i16,
+    /// The request.
+    pub request: JoinGroupRequest,
+}
+
+/// SyncGroup.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SyncGroup {
+    /// The request.
+    pub request: SyncGroupRequest,
+}
+
+/// Heartbeat.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Heartbeat {
+    /// The request.
+    pub request: HeartbeatRequest,
+}
+
+/// LeaveGroup.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Leave {
+    /// The request's version: up to 2 the request names one member.
+    pub version: i16,
+    /// The request.
+    pub request: LeaveGroupRequest,
+}
+
+/// ConsumerGroupHeartbeat.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConsumerHeartbeat {
+    /// The request's sender.
+    pub client: Client,
+    /// The request's version. From version 1 on, members generate their own ids.
+    pub version: i16,
+    /// The request.
+    pub request: ConsumerGroupHeartbeatRequest,
+}
+
+/// One group of a ConsumerGroupDescribe.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConsumerDescribe {
+    /// The group id.
+    pub group_id: String,
+}
+
+/// OffsetCommit.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Commit {
+    /// The request's version.
+    pub version: i16,
+    /// The request.
+    pub request: OffsetCommitRequest,
+}
+
+/// TxnOffsetCommit. The runtime must already have checked the producer's epoch and transaction,
+/// because the coordinator cannot undo a commit that the log refuses.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TxnCommit {
+    /// The request's version.
+    pub version: i16,
+    /// The request.
+    pub request: TxnOffsetCommitRequest,
+}
+
+/// One group of an OffsetFetch.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Fetch {
+    /// The request's version.
+    pub version: i16,
+    /// Whether to answer UNSTABLE_OFFSET_COMMIT for offsets in open transactions.
+    pub require_stable: bool,
+    /// The group and the requested topics. Null means all topics.
+    pub group: OffsetFetchRequestGroup,
+}
+
+/// ListGroups.
+#[derive(Clone, Debug, PartialEq)]
+pub struct List {
+    /// The request's filters, which all coordinators share.
+    pub filters: Arc<Filters>,
+}
+
+/// One group of a DescribeGroups.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Describe {
+    /// The request's version: from 6 an unknown group is an error.
+    pub version: i16,
+    /// The group id.
+    pub group_id: String,
+}
+
+/// One group of a DeleteGroups.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Delete {
+    /// The group id.
+    pub group_id: String,
+}
+
+/// OffsetDelete.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeleteOffsets {
+    /// The request.
+    pub request: OffsetDeleteRequest,
 }
 
 /// The group coordinator's response to a request.

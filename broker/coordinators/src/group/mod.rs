@@ -60,8 +60,11 @@ pub use any::Client;
 pub use backup::OffsetsCursor;
 use classic::{ClassicGroup, Joining, Turn};
 pub use config::GroupConfig;
-use consumer::HeartbeatCall;
-pub use event::{Command, DeletedTopic, Event, Filters, Output, Response};
+pub use event::{
+    Command, Commit, ConsumerDescribe, ConsumerHeartbeat, Delete, DeleteOffsets, DeletedTopic,
+    Describe, Event, Fetch, Filters, Heartbeat, Join, Leave, List, Output, Response, SyncGroup,
+    TxnCommit,
+};
 use kind::Group;
 use membership::Membership;
 use offsets::{Committed, Offsets};
@@ -173,46 +176,45 @@ impl Groups {
         let mut out = Output::default();
         let now = Now { now_ms, topics };
         match event {
-            Event::Join { to, client, version, request } => {
+            Event::Join(to, Join { client, version, request }) => {
                 self.join(now, Joining::new(to, client, version, request), ids, &mut out);
             }
-            Event::Sync { to, request } => self.sync(now, to, request, &mut out),
-            Event::Heartbeat { to, request } => {
+            Event::Sync(to, SyncGroup { request }) => self.sync(now, to, request, &mut out),
+            Event::Heartbeat(to, Heartbeat { request }) => {
                 let error_code = self.heartbeat(now, &request, &mut out);
                 let response = HeartbeatResponse { error_code, ..Default::default() };
                 out.reply(to, Response::Heartbeat(response));
             }
-            Event::Leave { to, version, request } => {
+            Event::Leave(to, Leave { version, request }) => {
                 let response = self.leave(now, version, request, &mut out);
                 out.reply(to, Response::Leave(response));
             }
-            Event::ConsumerHeartbeat { to, client, version, request } => {
-                let call = HeartbeatCall { client, version, request };
+            Event::ConsumerHeartbeat(to, call) => {
                 let response = self.consumer_heartbeat(now, &call, ids, &mut out);
                 let response = response.unwrap_or_else(consumer::refused);
                 out.reply(to, Response::ConsumerHeartbeat(response));
             }
-            Event::ConsumerDescribe { to, group_id } => {
+            Event::ConsumerDescribe(to, ConsumerDescribe { group_id }) => {
                 let response = self.describe_consumers(now, group_id);
                 out.reply(to, Response::ConsumerDescribe(response));
             }
             Event::Streams(event) => self.streams_step(now, event, &mut out),
-            Event::Commit { to, version, request } => {
+            Event::Commit(to, Commit { version, request }) => {
                 self.commit(now_ms, (to, version), request, topics, &mut out);
             }
-            Event::TxnCommit { to, version, request } => {
+            Event::TxnCommit(to, TxnCommit { version, request }) => {
                 self.txn_commit(now_ms, (to, version), request, topics, &mut out);
             }
-            Event::Fetch { to, version, require_stable, group } => {
+            Event::Fetch(to, Fetch { version, require_stable, group }) => {
                 let response = self.fetch(version, require_stable, group, topics);
                 out.reply(to, Response::Fetch(response));
             }
-            Event::List { to, filters } => out.reply(to, Response::List(self.list(&filters))),
-            Event::Describe { to, version, group_id } => {
+            Event::List(to, List { filters }) => out.reply(to, Response::List(self.list(&filters))),
+            Event::Describe(to, Describe { version, group_id }) => {
                 out.reply(to, Response::Describe(self.describe(version, group_id)));
             }
-            Event::Delete { to, group_id } => self.delete_any(now, to, group_id, &mut out),
-            Event::DeleteOffsets { to, request } => {
+            Event::Delete(to, Delete { group_id }) => self.delete_any(now, to, group_id, &mut out),
+            Event::DeleteOffsets(to, DeleteOffsets { request }) => {
                 let response = self.delete_offsets(request, topics, &mut out);
                 out.reply(to, Response::DeleteOffsets(response));
             }

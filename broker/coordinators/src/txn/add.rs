@@ -15,7 +15,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::command::{Output, Response};
 use super::config::{PARTITIONS_PER_TRANSACTION_MAX, RECORD_BYTES_MAX};
-use super::event::{Event, Refused};
+use super::event::{Refused, Verify};
 use super::fenced_since;
 use super::machine::{Transactions, state_bytes};
 use super::markers::Parked;
@@ -96,12 +96,8 @@ impl Transactions {
         out.reply(to, Response::AddOffsets(response));
     }
 
-    pub(super) fn verify(&mut self, now_ms: i64, event: Event, out: &mut Output) {
-        let Event::Verify { to, transactional_id, producer_id, producer_epoch, partitions, add } =
-            event
-        else {
-            unreachable!("step() sends only these here");
-        };
+    pub(super) fn verify(&mut self, now_ms: i64, to: Ticket, request: Verify, out: &mut Output) {
+        let Verify { transactional_id, producer_id, producer_epoch, partitions, add } = request;
         let claim = Claim { transactional_id: &transactional_id, producer_id, producer_epoch };
         if !add {
             let added = self.added(claim);

@@ -17,112 +17,124 @@ use crate::Ticket;
 pub type Refused = BTreeMap<String, BTreeMap<i32, ErrorCode>>;
 
 /// An input to the transaction coordinator.
+#[allow(missing_docs, reason = "a request is described at its type")]
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A producer asks for its id and epoch.
-    InitProducerId {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's version.
-        version: i16,
-        /// The request.
-        request: InitProducerIdRequest,
-    },
-    /// AddPartitionsToTxn: add partitions to a transaction, or verify that they are part of it.
-    AddPartitions {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's version.
-        version: i16,
-        /// One transaction of the request; versions 0 to 3 have one only.
-        transaction: AddPartitionsToTxnTransaction,
-        /// The partitions that are unknown or forbidden, with their error codes. If there is any,
-        /// no partition is added (rule 37 of `wire/PROTOCOL.md`).
-        refused: Refused,
-    },
-    /// AddOffsetsToTxn: add a group's offsets to a transaction.
-    AddOffsets {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's version.
-        version: i16,
-        /// The request.
-        request: AddOffsetsToTxnRequest,
-        /// The partition of `__consumer_offsets` that stores the group's offsets.
-        offsets_partition: i32,
-    },
-    /// EndTxn: commit or abort a transaction.
-    EndTxn {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's version: from 5 on, each transaction has an epoch of its own.
-        version: i16,
-        /// The request.
-        request: EndTxnRequest,
-    },
-    /// A request to verify that partitions are part of a transaction. A partition's leader sends it
-    /// for a Produce, and a group coordinator for a TxnOffsetCommit.
-    Verify {
-        /// The request to answer.
-        to: Ticket,
-        /// The transactional id.
-        transactional_id: String,
-        /// The producer's id.
-        producer_id: i64,
-        /// The producer's epoch.
-        producer_epoch: i16,
-        /// The topic name and index of each partition to verify.
-        partitions: Vec<(String, i32)>,
-        /// Whether to add the partitions (Produce v12+, TxnOffsetCommit v5+) instead of only
-        /// checking that they were added.
-        add: bool,
-    },
-    /// The outcome of writing a marker to one partition.
-    MarkerWritten {
-        /// The transactional id.
-        transactional_id: String,
-        /// The marker's producer id.
-        producer_id: i64,
-        /// The marker's epoch.
-        producer_epoch: i16,
-        /// The coordinator epoch of the [`super::Command::WriteMarkers`] that this answers. Results
-        /// from earlier epochs are ignored: this coordinator's own marker is still in flight and
-        /// must not arrive during the next transaction.
-        coordinator_epoch: i32,
-        /// The partition's topic.
-        topic: String,
-        /// The partition index.
-        partition: i32,
-        /// The outcome. UNKNOWN_TOPIC_OR_PARTITION means that the marker's recipient does not know
-        /// the partition.
-        result: ErrorCode,
-    },
-    /// One id of a DescribeTransactions request.
-    Describe {
-        /// The request to answer.
-        to: Ticket,
-        /// The transactional id.
-        transactional_id: String,
-    },
-    /// A ListTransactions request.
-    List {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's filters, which all coordinators share.
-        filters: Arc<Filters>,
-    },
-    /// A partition's leader asks about transactions that it may have to settle.
-    Inquire {
-        /// The request to answer.
-        to: Ticket,
-        /// The transactions, of any coordinator.
-        questions: Vec<Question>,
-    },
+    InitProducerId(Ticket, InitProducerId),
+    AddPartitions(Ticket, AddPartitions),
+    AddOffsets(Ticket, AddOffsets),
+    EndTxn(Ticket, EndTxn),
+    Verify(Ticket, Verify),
+    MarkerWritten(MarkerWritten),
+    Describe(Ticket, Describe),
+    List(Ticket, List),
+    Inquire(Ticket, Inquire),
     /// Topics were deleted, so their partitions need no marker.
     TopicsDeleted {
         /// The names of the deleted topics.
         topics: Vec<String>,
     },
+}
+
+/// A producer asks for its id and epoch.
+#[derive(Clone, Debug)]
+pub struct InitProducerId {
+    /// The request's version.
+    pub version: i16,
+    /// The request.
+    pub request: InitProducerIdRequest,
+}
+
+/// AddPartitionsToTxn: add partitions to a transaction, or verify that they are part of it.
+#[derive(Clone, Debug)]
+pub struct AddPartitions {
+    /// The request's version.
+    pub version: i16,
+    /// One transaction of the request; versions 0 to 3 have one only.
+    pub transaction: AddPartitionsToTxnTransaction,
+    /// The partitions that are unknown or forbidden, with their error codes. If there is any,
+    /// no partition is added (rule 37 of `wire/PROTOCOL.md`).
+    pub refused: Refused,
+}
+
+/// AddOffsetsToTxn: add a group's offsets to a transaction.
+#[derive(Clone, Debug)]
+pub struct AddOffsets {
+    /// The request's version.
+    pub version: i16,
+    /// The request.
+    pub request: AddOffsetsToTxnRequest,
+    /// The partition of `__consumer_offsets` that stores the group's offsets.
+    pub offsets_partition: i32,
+}
+
+/// EndTxn: commit or abort a transaction.
+#[derive(Clone, Debug)]
+pub struct EndTxn {
+    /// The request's version: from 5 on, each transaction has an epoch of its own.
+    pub version: i16,
+    /// The request.
+    pub request: EndTxnRequest,
+}
+
+/// A request to verify that partitions are part of a transaction. A partition's leader sends it
+/// for a Produce, and a group coordinator for a TxnOffsetCommit.
+#[derive(Clone, Debug)]
+pub struct Verify {
+    /// The transactional id.
+    pub transactional_id: String,
+    /// The producer's id.
+    pub producer_id: i64,
+    /// The producer's epoch.
+    pub producer_epoch: i16,
+    /// The topic name and index of each partition to verify.
+    pub partitions: Vec<(String, i32)>,
+    /// Whether to add the partitions (Produce v12+, TxnOffsetCommit v5+) instead of only
+    /// checking that they were added.
+    pub add: bool,
+}
+
+/// The outcome of writing a marker to one partition.
+#[derive(Clone, Debug)]
+pub struct MarkerWritten {
+    /// The transactional id.
+    pub transactional_id: String,
+    /// The marker's producer id.
+    pub producer_id: i64,
+    /// The marker's epoch.
+    pub producer_epoch: i16,
+    /// The coordinator epoch of the [`super::Command::WriteMarkers`] that this answers. Results
+    /// from earlier epochs are ignored: this coordinator's own marker is still in flight and
+    /// must not arrive during the next transaction.
+    pub coordinator_epoch: i32,
+    /// The partition's topic.
+    pub topic: String,
+    /// The partition index.
+    pub partition: i32,
+    /// The outcome. UNKNOWN_TOPIC_OR_PARTITION means that the marker's recipient does not know
+    /// the partition.
+    pub result: ErrorCode,
+}
+
+/// One id of a DescribeTransactions request.
+#[derive(Clone, Debug)]
+pub struct Describe {
+    /// The transactional id.
+    pub transactional_id: String,
+}
+
+/// A ListTransactions request.
+#[derive(Clone, Debug)]
+pub struct List {
+    /// The request's filters, which all coordinators share.
+    pub filters: Arc<Filters>,
+}
+
+/// A partition's leader asks about transactions that it may have to settle.
+#[derive(Clone, Debug)]
+pub struct Inquire {
+    /// The transactions, of any coordinator.
+    pub questions: Vec<Question>,
 }
 
 /// The filters of ListTransactions. A listed transaction must pass all of them.

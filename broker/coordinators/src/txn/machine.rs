@@ -19,7 +19,9 @@ use super::config::{
     ENTRY_BYTES, PARTITION_BYTES, PRODUCER_ID_RETRY_MS, TIMER_BYTES_MAX, TIMER_IDS_MAX,
     TOPIC_BYTES, TxnConfig,
 };
-use super::event::Event;
+use super::event::{
+    AddOffsets, AddPartitions, Describe, EndTxn, Event, InitProducerId, Inquire, List,
+};
 use super::idle::{IdleIds, idle_bytes};
 use super::inquiry::Decisions;
 use super::markers::PendingMarkers;
@@ -110,25 +112,25 @@ impl Transactions {
     pub fn step(&mut self, now_ms: i64, event: Event, ids: ProducerIds<'_>) -> Output {
         let mut out = Output::default();
         match event {
-            Event::InitProducerId { to, version, request } => {
+            Event::InitProducerId(to, InitProducerId { version, request }) => {
                 self.init_producer_id(now_ms, to, version, request, ids, &mut out);
             }
-            Event::AddPartitions { to, version, transaction, refused } => {
+            Event::AddPartitions(to, AddPartitions { version, transaction, refused }) => {
                 self.add_partitions(now_ms, to, version, transaction, refused, &mut out);
             }
-            Event::AddOffsets { to, version, request, offsets_partition } => {
+            Event::AddOffsets(to, AddOffsets { version, request, offsets_partition }) => {
                 self.add_offsets(now_ms, to, version, request, offsets_partition, &mut out);
             }
-            Event::EndTxn { to, version, request } => {
+            Event::EndTxn(to, EndTxn { version, request }) => {
                 self.end_txn(now_ms, to, version, request, ids, &mut out);
             }
-            event @ Event::Verify { .. } => self.verify(now_ms, event, &mut out),
-            event @ Event::MarkerWritten { .. } => self.marker_written(now_ms, event, &mut out),
-            Event::Describe { to, transactional_id } => {
+            Event::Verify(to, request) => self.verify(now_ms, to, request, &mut out),
+            Event::MarkerWritten(written) => self.marker_written(now_ms, written, &mut out),
+            Event::Describe(to, Describe { transactional_id }) => {
                 self.describe(to, transactional_id, &mut out);
             }
-            Event::List { to, filters } => self.list(now_ms, to, &filters, &mut out),
-            Event::Inquire { to, questions } => {
+            Event::List(to, List { filters }) => self.list(now_ms, to, &filters, &mut out),
+            Event::Inquire(to, Inquire { questions }) => {
                 let findings = self.inquire(now_ms, &questions, ids, &mut out);
                 out.reply(to, Response::Findings(findings));
             }

@@ -10,7 +10,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::command::{Command, Markers, Output, Response};
 use super::config::{MARKER_RETRY_MS, PARKED_PER_TRANSACTION_MAX};
-use super::event::Event;
+use super::event::MarkerWritten;
 use super::machine::Transactions;
 use super::state::{State, TopicPartitions, Transaction, pairs, take};
 use crate::Ticket;
@@ -94,8 +94,8 @@ impl Transactions {
         }));
     }
 
-    pub(super) fn marker_written(&mut self, now_ms: i64, event: Event, out: &mut Output) {
-        let Event::MarkerWritten {
+    pub(super) fn marker_written(&mut self, now_ms: i64, written: MarkerWritten, out: &mut Output) {
+        let MarkerWritten {
             transactional_id,
             producer_id,
             producer_epoch,
@@ -103,10 +103,7 @@ impl Transactions {
             topic,
             partition,
             result,
-        } = event
-        else {
-            unreachable!("step() sends only these here");
-        };
+        } = written;
         let Some((id, transaction)) = self.find(&transactional_id) else { return };
         if transaction.identity() != (producer_id, producer_epoch) {
             // The result belongs to a transaction that has already completed.

@@ -47,7 +47,10 @@ mod tests;
 
 pub use command::{Command, Markers, Output, Response};
 pub use config::TxnConfig;
-pub use event::{Event, Filters, IdFilter, Refused, states_named};
+pub use event::{
+    AddOffsets, AddPartitions, Describe, EndTxn, Event, Filters, IdFilter, InitProducerId, Inquire,
+    List, MarkerWritten, Refused, Verify, states_named,
+};
 pub use machine::Transactions;
 pub use record::ReplayError;
 pub use state::{State, Transaction};

@@ -17,6 +17,7 @@
 
 use ringlog_storage::producer::{ProducerEntry, ProducerTable};
 use ringlog_storage::transaction::Marker;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_transactions::TransactionState;
 use ringlog_wire::api::list_transactions::Question;
 
@@ -62,6 +63,11 @@ impl Finding {
         use Finding::*;
         let all = [Unknown, Unproven, Forgotten, Aborted, Committed, Running];
         all.into_iter().find(|it| *it as i8 == id).unwrap_or(NoAnswer)
+    }
+
+    /// What the answer to an [`Inquire`](super::Inquire) says about the question at this position.
+    pub fn in_answer(answer: &Result<Vec<Finding>, ErrorCode>, at: usize) -> Finding {
+        answer.as_ref().ok().and_then(|all| all.get(at)).copied().unwrap_or(Finding::NoAnswer)
     }
 
     /// What follows from an Apache coordinator's description of the producer's transactional id.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use ringlog_api::pieces::PIECE;
 use ringlog_api::{Reply, ReplyTo, World};
-use ringlog_coordinators::{CoordinatorRequest, txn};
+use ringlog_coordinators::{CoordinatorRequest, TypedRequest, txn};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::scheduler::{Class, Ticket};
 use ringlog_ids::{DirIndex, ShardId};
@@ -257,15 +257,9 @@ impl<'a> Context<'a> {
         }
         let Verification { caller, transactional_id, producer, partitions, add } = verification;
         let (producer_id, producer_epoch) = producer;
-        let event = move |to| txn::Event::Verify {
-            to,
-            transactional_id,
-            producer_id,
-            producer_epoch,
-            partitions,
-            add,
-        };
-        self.call_coordinator(caller, of, CoordinatorRequest::Transaction(Box::new(event)));
+        let request =
+            txn::Verify { transactional_id, producer_id, producer_epoch, partitions, add };
+        self.call_coordinator(caller, of, request.untyped());
     }
 
     /// Whether a verified write has to wait, because the log in `slot` has lost the marker of the

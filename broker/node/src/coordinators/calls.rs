@@ -225,7 +225,8 @@ impl CoordinatorCalls {
 
 #[cfg(test)]
 mod tests {
-    use ringlog_coordinators::group::{Event, Response};
+    use ringlog_coordinators::TypedRequest;
+    use ringlog_coordinators::group::{Describe, Response};
     use ringlog_wire::api::offset_fetch::{
         OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
     };
@@ -233,9 +234,8 @@ mod tests {
     use super::*;
 
     fn gathering(count: usize, room: usize) -> Gathering {
-        let event = |to| Event::Describe { to, version: 0, group_id: String::new() };
-        let subrequest =
-            || (Err(ErrorCode::NotCoordinator), CoordinatorRequest::Group(Box::new(event)));
+        let request = Describe { version: 0, group_id: String::new() };
+        let subrequest = || (Err(ErrorCode::NotCoordinator), request.clone().untyped());
         let subrequests = (0..count).map(|_| subrequest()).collect();
         Gathering::new(subrequests, 4, room)
     }

@@ -311,7 +311,7 @@ impl Coordinators {
         let is_under_min_isr = cx.logs.get(slot).is_some_and(|it| it.partition.is_under_min_isr());
         match event {
             // A commit's records would stall the log, and so the heartbeats of all its groups.
-            Event::Group(group::Event::Commit { .. } | group::Event::TxnCommit { .. })
+            Event::Group(group::Event::Commit(..) | group::Event::TxnCommit(..))
                 if is_under_min_isr =>
             {
                 self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
@@ -319,13 +319,13 @@ impl Coordinators {
             Event::Share(..) if is_under_min_isr && event.query().is_none() => {
                 self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
-            Event::Transaction(txn::Event::InitProducerId { .. })
+            Event::Transaction(txn::Event::InitProducerId(..))
                 if self.producer_ids.awaits_block(cx) =>
             {
                 self.initialising.push((ticket, event))
             }
-            Event::Group(event @ group::Event::TxnCommit { .. }) => {
-                self.verify_offsets(cx, slot, ticket, event);
+            Event::Group(group::Event::TxnCommit(_, commit)) => {
+                self.verify_offsets(cx, slot, ticket, commit);
             }
             event => self.decide_for(cx, slot, Some(ticket), |it, at| it.step(event, at)),
         }
@@ -543,7 +543,7 @@ impl Coordinators {
         }
         for ((topic, partition), answer) in markers.partitions.into_iter().zip(answers) {
             let error = answer.err();
-            let event = txn::Event::MarkerWritten {
+            let event = txn::Event::MarkerWritten(txn::MarkerWritten {
                 transactional_id: markers.transactional_id.clone(),
                 producer_id,
                 producer_epoch,
@@ -551,7 +551,7 @@ impl Coordinators {
                 topic,
                 partition,
                 result: error.unwrap_or(ErrorCode::None),
-            };
+            });
             let event = Event::Transaction(event);
             self.decide(cx, slot, |machine, context| machine.step(event, context));
         }

@@ -4,7 +4,7 @@
 //!
 //! Invariant: the offsets are appended in the same turn in which the confirmation is rechecked.
 
-use ringlog_coordinators::{Answer, Event, Ticket, group, txn};
+use ringlog_coordinators::{Answer, Event, Ticket, TypedRequest, group, txn};
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::replica::Guard;
@@ -25,8 +25,7 @@ const ABORTABLE_SINCE: i16 = 4;
 pub(super) struct Verification {
     slot: LogKey,
     ticket: Ticket,
-    event: group::Event,
-    version: i16,
+    commit: group::TxnCommit,
     producer: (i64, i16),
     guard: Guard,
 }
@@ -39,12 +38,9 @@ impl Coordinators {
         cx: &mut Context<'_>,
         slot: LogKey,
         ticket: Ticket,
-        event: group::Event,
+        commit: group::TxnCommit,
     ) {
-        let group::Event::TxnCommit { request, version, .. } = &event else {
-            unreachable!("only these are verified")
-        };
-        let version = *version;
+        let group::TxnCommit { ref request, version } = commit;
         let producer = (request.producer_id, request.producer_epoch);
         let claim = cx.world.claim(&request.transactional_id);
         let begun = cx
@@ -53,7 +49,7 @@ impl Coordinators {
             .map(|it| it.partition.begin_offsets_verification(producer.0, producer.1, claim));
         let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
             Ok(Some(guard)) => guard,
-            Ok(None) => return self.decide_offsets(cx, slot, ticket, event),
+            Ok(None) => return self.decide_offsets(cx, slot, ticket, commit),
             Err(code) => {
                 if code == ErrorCode::CoordinatorLoadInProgress {
                     let whom = format_args!("the transactions of the group {}", request.group_id);
@@ -65,7 +61,7 @@ impl Coordinators {
         let transactional_id = request.transactional_id.clone();
         let partition = cx.world.offsets_partition_of(&request.group_id);
         let partitions = vec![(Kind::Groups.topic().to_string(), partition)];
-        let waiting = Verification { slot, ticket, event, version, producer, guard };
+        let waiting = Verification { slot, ticket, commit, producer, guard };
         let caller = CoordinatorCaller::OffsetCommit(self.verifying.insert(waiting));
         let add = version >= ADDS_SINCE;
         cx.verify_transaction(event::Verification {
@@ -85,15 +81,15 @@ impl Coordinators {
         answer: Result<Answer, ErrorCode>,
     ) {
         let Some(waiting) = self.verifying.remove(key) else { return };
-        let Verification { slot, ticket, event, version, producer, guard } = waiting;
+        let Verification { slot, ticket, commit, producer, guard } = waiting;
         if self.callers.get(CallerKey::from_u64(ticket.0)).is_none() {
             // The coordinator was unloaded meanwhile, and the client has already got an error.
             return;
         }
-        match verified(answer, version)
+        match verified(answer, commit.version)
             .and_then(|()| self.check_offsets_verification(cx, slot, producer, guard))
         {
-            Ok(()) => self.decide_offsets(cx, slot, ticket, event),
+            Ok(()) => self.decide_offsets(cx, slot, ticket, commit),
             Err(code) => self.answer_caller(cx, ticket, Err(code)),
         }
     }
@@ -103,9 +99,9 @@ impl Coordinators {
         cx: &mut Context<'_>,
         slot: LogKey,
         ticket: Ticket,
-        event: group::Event,
+        commit: group::TxnCommit,
     ) {
-        let event = Event::Group(event);
+        let event = Event::Group(group::Event::TxnCommit(ticket, commit));
         self.decide_for(cx, slot, Some(ticket), |machine, context| machine.step(event, context));
     }
 
@@ -129,11 +125,8 @@ impl Coordinators {
 
 /// Translates the transaction coordinator's response into error codes that group clients know.
 fn verified(answer: Result<Answer, ErrorCode>, version: i16) -> Result<(), ErrorCode> {
-    let code = match answer.map(Answer::into_transaction) {
-        Ok(txn::Response::Verify(partitions)) => {
-            partitions.first().map_or(ErrorCode::None, |(_, _, code)| *code)
-        }
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+    let code = match answer.map(txn::Verify::response) {
+        Ok(partitions) => partitions.first().map_or(ErrorCode::None, |(_, _, code)| *code),
         Err(code) => code,
     };
     match code {

@@ -14,10 +14,9 @@ use ringlog_api::describe_share_group_offsets::{
     ShareOffset, ShareOffsets, ShareOffsetsCall, Wanted,
 };
 use ringlog_api::{PARTITIONS_MAX, ReplyTo};
-use ringlog_coordinators::group::share::PartitionId;
-use ringlog_coordinators::group::{Response, share};
+use ringlog_coordinators::group::share::{self, PartitionId};
 use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest, StateResult};
-use ringlog_coordinators::{Answer, CoordinatorRequest, group};
+use ringlog_coordinators::{Answer, TypedRequest};
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::slab::{ShareOffsetsKey, Slab};
@@ -121,10 +120,9 @@ impl ShareOffsetCalls {
         for (at, (group_id, wanted)) in groups.into_iter().enumerate() {
             match wanted {
                 Ok(Wanted::All(of)) => {
-                    let event =
-                        |to| group::Event::Share(share::Event::Initialized { to, group_id });
+                    let request = share::Initialized { group_id };
                     let caller = CoordinatorCaller::ShareOffsets(key, at);
-                    cx.call_coordinator(caller, Ok(of), CoordinatorRequest::Group(Box::new(event)));
+                    cx.call_coordinator(caller, Ok(of), request.untyped());
                 }
                 Ok(Wanted::These(partitions)) => self.read_states(cx, key, at, Ok(partitions)),
                 Err(code) => self.read_states(cx, key, at, Err(code)),
@@ -141,11 +139,7 @@ impl ShareOffsetCalls {
         at: usize,
         answer: Result<Answer, ErrorCode>,
     ) {
-        let partitions = answer.map(|answer| match answer.into_group() {
-            Response::Share(share::Response::Initialized(partitions)) => partitions,
-            _ => unreachable!("a coordinator answers what it is asked"),
-        });
-        self.read_states(cx, key, at, partitions);
+        self.read_states(cx, key, at, answer.map(share::Initialized::response));
     }
 
     fn read_states(

@@ -145,9 +145,7 @@ impl Coordinators {
             // The Heartbeat handler turns this code into success, so members keep consuming. A
             // stall caused by a timeout does not get this code, because another broker may be the
             // coordinator by now.
-            (None, Event::Group(group::Event::Heartbeat { .. }))
-                if partition.is_under_min_isr() =>
-            {
+            (None, Event::Group(group::Event::Heartbeat(..))) if partition.is_under_min_isr() => {
                 Err(ErrorCode::CoordinatorLoadInProgress)
             }
             (None, _) => Err(ErrorCode::CoordinatorNotAvailable),

@@ -144,24 +144,26 @@ impl Parts {
         let admitted = row.right.admit(&cx.world.policy().guard(request), &cx.world.image, request);
         match (admitted, row.handler()) {
             (Err(refusal), _) => self.carry_out(cx, to, refusal),
-            (Ok(Some(Screened { body, complete })), handler) => {
+            (Ok(Some(Screened { body, complete })), Handler::Function(handler)) => {
                 let outcome = handler.run(cx.world, &Request { body: &body, ..*request });
                 self.carry_out(cx, to, right::completed(outcome, complete));
             }
-            (Ok(None), Handler::Produce) => match api::produce::parse(request) {
+            (Ok(_), Handler::Produce) => match api::produce::parse(request) {
                 Ok(view) => decompressed = self.produces.begin(cx, request, &view, landed),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            (Ok(None), Handler::Fetch) => match api::fetch::parse(request) {
+            (Ok(_), Handler::Fetch) => match api::fetch::parse(request) {
                 Ok(view) => self.fetches.begin(cx, request, &view, grant),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            (Ok(None), Handler::Share) => match api::share_fetch::parse(cx.world, request) {
+            (Ok(_), Handler::Share) => match api::share_fetch::parse(cx.world, request) {
                 Ok(parsed) => self.shares.begin(cx, request, parsed, grant),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            (Ok(None), Handler::Link) => self.replication.links.report(cx, request),
-            (Ok(None), handler) => self.carry_out(cx, to, handler.run(cx.world, request)),
+            (Ok(_), Handler::Link) => self.replication.links.report(cx, request),
+            (Ok(None), Handler::Function(handler)) => {
+                self.carry_out(cx, to, handler.run(cx.world, request))
+            }
         }
         self.deliver_events(cx);
         decompressed
@@ -315,7 +317,8 @@ impl Parts {
                     self.produces.acknowledged(cx, slot, request, waiter, error)
                 }
                 WaitsFor::Marker(call) => {
-                    let result = if error.is_none() { Ok(Answer::Written) } else { Err(error) };
+                    let result =
+                        if error.is_none() { Ok(Answer::WriteMarker(())) } else { Err(error) };
                     let answer = Answered { entry: waiter.entry, result };
                     self.partition_calls.answered(cx, &mut self.coordinators, call, [answer]);
                 }

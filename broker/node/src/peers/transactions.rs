@@ -178,7 +178,7 @@ impl Call for RemoteMarker {
         };
         let answers = (0..).zip(&self.markers.partitions).map(|(entry, partition)| {
             let result = match code(partition) {
-                Some(ErrorCode::None) => Ok(Answer::Written),
+                Some(ErrorCode::None) => Ok(Answer::WriteMarker(())),
                 // The leader's metadata may lag, so only this broker's metadata decides that a
                 // topic is gone.
                 Some(ErrorCode::UnknownTopicOrPartition) | None => {

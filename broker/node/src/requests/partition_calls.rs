@@ -10,15 +10,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringlog_api::ReplyTo;
 use ringlog_api::outcome::PartitionCall;
-use ringlog_api::partitions::{Answer, Answers, MarkerSource, PartitionRequest, PartitionRequests};
+use ringlog_api::partitions::{
+    Answer, Answers, FindEpochEnd, MarkerSource, PartitionRequest, PartitionRequests, WriteMarker,
+};
 use ringlog_coordinators::Markers;
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::gather::{ByShard, Gathers};
-use ringlog_partition::replica::{Advanced, Role};
+use ringlog_partition::replica::{Advanced, Partition, Role};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
 use ringlog_partition::topics::Place;
+use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::producer::ProducerEntry;
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::describe_producers::ProducerState;
@@ -28,6 +31,7 @@ use crate::context::Context;
 use crate::context::outbox::Responder;
 use crate::coordinators::Coordinators;
 use crate::files::read::Incarnation;
+use crate::memory::{LogMemory, PoolMemory};
 use crate::message::event::{Event, RemoteMarker};
 use crate::message::{AfterCheckpoint, Answered, Message, RequestEntry};
 use crate::requests::PARTS_WAIT_MAX;
@@ -59,7 +63,7 @@ struct MarkerWrite {
     call_key: PartitionCallKey,
     entry: u32,
     place: Place,
-    subrequest: PartitionRequest,
+    subrequest: WriteMarker,
 }
 
 /// An entry of a DeleteRecords request that waits for the followers.
@@ -162,7 +166,7 @@ impl PartitionCalls {
         let source = MarkerSource::OwnCoordinator;
         let subrequest = |(topic, index): &(String, i32)| {
             let (of, place) = cx.world.placed(topic, *index)?;
-            Ok((of, place, PartitionRequest::WriteMarker { marker, version, source }))
+            Ok((of, place, PartitionRequest::WriteMarker(WriteMarker { marker, version, source })))
         };
         let subrequests = markers.partitions.iter().map(subrequest).collect();
         let origin = Origin::Coordinator(coordinator, markers);
@@ -182,7 +186,7 @@ impl PartitionCalls {
         let subrequest = |item: &RequestEntry| match cx.world.place(item.of) {
             // This shard's metadata may lag, so only the coordinator's metadata decides that a
             // topic is gone.
-            None if matches!(item.subrequest, PartitionRequest::WriteMarker { .. }) => {
+            None if matches!(item.subrequest, PartitionRequest::WriteMarker(_)) => {
                 Err(ErrorCode::NotLeaderOrFollower)
             }
             None => Err(ErrorCode::UnknownTopicOrPartition),
@@ -252,7 +256,7 @@ impl PartitionCalls {
                     remote.push(shard, RequestEntry { entry, of, subrequest });
                     None
                 }
-                Ok((_, place, subrequest @ PartitionRequest::WriteMarker { .. })) => {
+                Ok((_, place, PartitionRequest::WriteMarker(subrequest))) => {
                     self.pending.add_parts(key, 1);
                     self.postponed.push_back(MarkerWrite {
                         call_key: key,
@@ -262,26 +266,33 @@ impl PartitionCalls {
                     });
                     None
                 }
-                Ok((of, Place::Opening, PartitionRequest::Size))
+                Ok((of, Place::Opening, PartitionRequest::MeasureSize(_)))
                     if cx.world.role(of) != Role::NoReplica =>
                 {
-                    let size = cx.shared.dirs.homes().get(of).map(|it| Answer::Size(it.closed));
+                    let size =
+                        cx.shared.dirs.homes().get(of).map(|it| Answer::MeasureSize(it.closed));
                     Some(size.ok_or(ErrorCode::NotLeaderOrFollower))
                 }
-                Ok((_, place, subrequest)) => {
-                    let answer = self.answer_here(cx, place, subrequest, &mut told);
-                    if let (&Ok(Answer::LowWatermark(log_start)), Place::Leader(slot)) =
-                        (&answer, place)
-                        && let PartitionRequest::DeleteRecords { timeout_ms, .. } = subrequest
-                    {
-                        let deadline_ms = cx.core.steady_ms() + i64::from(timeout_ms);
+                Ok((_, place, PartitionRequest::MeasureSize(_))) => {
+                    Some(replica(cx, place).map(|(_, it)| Answer::MeasureSize(it.extent())))
+                }
+                Ok((_, place, PartitionRequest::FindEpochEnd(wanted))) => {
+                    Some(find_epoch_end(cx, place, wanted).map(Answer::FindEpochEnd))
+                }
+                Ok((_, place, PartitionRequest::ListProducers(_))) => {
+                    Some(self.list_producers(cx, place, &mut told).map(Answer::ListProducers))
+                }
+                Ok((_, place, PartitionRequest::DeleteRecords(wanted))) => {
+                    let deleted = delete_records(cx, place, wanted.before);
+                    if let (Ok(log_start), Place::Leader(slot)) = (deleted, place) {
+                        let deadline_ms = cx.core.steady_ms() + i64::from(wanted.timeout_ms);
                         self.await_followers(
                             slot,
                             Deletion { call_key: key, entry, log_start, deadline_ms },
                         );
                         deletions.push((entry, slot));
                     }
-                    Some(answer)
+                    Some(deleted.map(Answer::DeleteRecords))
                 }
             };
             if let (Some(answer), Some(pending)) = (answer, self.pending.get_mut(key)) {
@@ -393,9 +404,7 @@ impl PartitionCalls {
         coordinators: &mut Coordinators,
         &MarkerWrite { call_key, entry, place, subrequest }: &MarkerWrite,
     ) -> Result<(), ErrorCode> {
-        let PartitionRequest::WriteMarker { mut marker, version, source } = subrequest else {
-            unreachable!("only this is answered later")
-        };
+        let WriteMarker { mut marker, version, source } = subrequest;
         let slot = match place {
             Place::Leader(slot) => slot,
             Place::Failed => return Err(ErrorCode::KafkaStorageError),
@@ -431,68 +440,71 @@ impl PartitionCalls {
         append_marker(cx, coordinators, slot, &marker, version, &[caller])
     }
 
-    /// Answers one entry from a partition of this shard. `told` counts the producers listed so far.
-    fn answer_here(
+    /// Lists a partition's producers. `told` counts the producers that the request has listed.
+    fn list_producers(
         &mut self,
         cx: &mut Context<'_>,
         place: Place,
-        subrequest: PartitionRequest,
         told: &mut usize,
-    ) -> Result<Answer, ErrorCode> {
-        let slot = match place {
-            Place::Leader(slot) => slot,
-            Place::Failed => return Err(ErrorCode::KafkaStorageError),
-            Place::Follower(slot)
-                if matches!(
-                    subrequest,
-                    PartitionRequest::Size
-                        | PartitionRequest::Producers
-                        | PartitionRequest::EpochEnd { .. }
-                ) =>
-            {
-                slot
-            }
-            Place::Opening | Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica => {
-                return Err(ErrorCode::NotLeaderOrFollower);
-            }
-        };
-        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
-        let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
-        match subrequest {
-            PartitionRequest::EpochEnd { current_epoch, epoch } => {
-                partition.check_epoch(current_epoch)?;
-                Ok(Answer::EpochEnd(partition.end_of_epoch(epoch)))
-            }
-            PartitionRequest::DeleteRecords { before, .. } => {
-                let mut advanced = Advanced::default();
-                let low = partition.delete_records(before, &mut advanced)?;
-                cx.emit(Event::Advanced(slot, advanced));
-                cx.logs.touch(slot);
-                Ok(Answer::LowWatermark(low))
-            }
-            PartitionRequest::Producers => {
-                let producers = partition.log.producers();
-                *told += producers.count();
-                if *told > PRODUCERS_LISTED_MAX {
-                    cx.refused(Lack::CallMemory, Fault::Client, &"a DescribeProducers request");
-                    return Err(ErrorCode::UnknownServerError);
-                }
-                let mut found: Vec<_> =
-                    producers.iter().map(|(id, entry)| producer_state(id, entry)).collect();
-                found.sort_unstable_by_key(|state| state.producer_id);
-                for state in found.iter_mut().filter(|it| it.current_txn_start_offset >= 0) {
-                    state.hanging = self.settlements.is_hanging(cx, slot, state.producer_id).into();
-                }
-                Ok(Answer::Producers(found))
-            }
-            PartitionRequest::Size => Ok(Answer::Size(partition.extent())),
-            PartitionRequest::WriteMarker { .. } => unreachable!("a marker is answered later"),
+    ) -> Result<Vec<ProducerState>, ErrorCode> {
+        let (slot, partition) = replica(cx, place)?;
+        let producers = partition.log.producers();
+        *told += producers.count();
+        if *told > PRODUCERS_LISTED_MAX {
+            cx.refused(Lack::CallMemory, Fault::Client, &"a DescribeProducers request");
+            return Err(ErrorCode::UnknownServerError);
         }
+        let mut found: Vec<_> =
+            producers.iter().map(|(id, entry)| producer_state(id, entry)).collect();
+        found.sort_unstable_by_key(|state| state.producer_id);
+        for state in found.iter_mut().filter(|it| it.current_txn_start_offset >= 0) {
+            state.hanging = self.settlements.is_hanging(cx, slot, state.producer_id).into();
+        }
+        Ok(found)
     }
 }
 
+/// The slot and the state of a leader or follower on this shard.
+fn replica<'a>(
+    cx: &'a mut Context<'_>,
+    place: Place,
+) -> Result<(Key, &'a mut Partition<LogMemory>), ErrorCode> {
+    let slot = match place {
+        Place::Leader(slot) | Place::Follower(slot) => slot,
+        Place::Failed => return Err(ErrorCode::KafkaStorageError),
+        Place::Opening | Place::OtherShard(_) | Place::NoReplica => {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+    };
+    let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
+    Ok((slot, &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
+}
+
+fn find_epoch_end(
+    cx: &mut Context<'_>,
+    place: Place,
+    wanted: FindEpochEnd,
+) -> Result<Option<EpochEnd>, ErrorCode> {
+    let (_, partition) = replica(cx, place)?;
+    partition.check_epoch(wanted.current_epoch)?;
+    Ok(partition.end_of_epoch(wanted.epoch))
+}
+
+/// Deletes a leader's records before an offset, and returns the new log start offset.
+fn delete_records(cx: &mut Context<'_>, place: Place, before: i64) -> Result<i64, ErrorCode> {
+    if matches!(place, Place::Follower(_)) {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
+    let (slot, partition) = replica(cx, place)?;
+    let mut advanced = Advanced::default();
+    let log_start = partition.delete_records(before, &mut advanced)?;
+    cx.emit(Event::Advanced(slot, advanced));
+    cx.logs.touch(slot);
+    Ok(log_start)
+}
+
 fn is_marker<P>(subrequest: &Result<(P, Place, PartitionRequest), ErrorCode>) -> bool {
-    matches!(subrequest, Ok((_, _, PartitionRequest::WriteMarker { .. })))
+    matches!(subrequest, Ok((_, _, PartitionRequest::WriteMarker(_))))
 }
 
 /// The error that an entry has until its result arrives. Only a marker can end without a result.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringlog_coordinators::txn::settle::{Case, Finding};
-use ringlog_coordinators::{Answer, CoordinatorRequest, transaction_config, txn};
+use ringlog_coordinators::{Answer, TypedRequest, transaction_config, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
 use ringlog_partition::replica::{Acks, Advanced, Partition, Waiter, WaitsFor};
@@ -245,8 +245,9 @@ impl Settlements {
         answer: Result<Answer, ErrorCode>,
     ) {
         let Some(round) = self.round.as_mut().filter(|_| number == self.rounds) else { return };
+        let answer = answer.map(txn::Inquire::response);
         for (at, (_, finding)) in round.findings.iter_mut().enumerate() {
-            *finding = Answer::finding(&answer, at).max(*finding);
+            *finding = Finding::in_answer(&answer, at).max(*finding);
         }
         round.outstanding -= 1;
         if let Some(round) = self.round.take_if(|it| it.outstanding == 0) {
@@ -358,9 +359,8 @@ fn send(cx: &mut Context<'_>, caller: CoordinatorCaller, questions: &[Question])
             remote.entry(broker).or_default().push(index);
             continue;
         }
-        let questions = questions.to_vec();
-        let event = move |to| txn::Event::Inquire { to, questions };
-        cx.call_coordinator(caller, Ok(of), CoordinatorRequest::Transaction(Box::new(event)));
+        let request = txn::Inquire { questions: questions.to_vec() };
+        cx.call_coordinator(caller, Ok(of), request.untyped());
         count += 1;
     }
     count += remote.len();

@@ -54,7 +54,7 @@ use resolving::Resolving;
 
 pub use config::{ConsumerGroupConfig, MigrationPolicy};
 pub(super) use member::{Member, MemberState};
-pub(super) use routing::{HeartbeatCall, refused};
+pub(super) use routing::refused;
 pub(super) use snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
 pub(super) use step::{Answer, Context};
 

@@ -25,21 +25,14 @@ use crate::group::event::Output;
 use crate::group::kind::Group;
 use crate::group::records::{self, Kind};
 use crate::group::rules;
-use crate::group::{Groups, Now};
+use crate::group::{ConsumerHeartbeat, Groups, Now};
 
 /// The memory use of a new group with one member in bytes, excluding its subscription.
 const NEW_MEMBER_BYTES: usize = NODES_BYTES + 2_048;
 /// How many copies of a subscription the group's tables hold.
 const COPIES: usize = 4;
 
-/// A ConsumerGroupHeartbeat, and who sent it.
-pub(in crate::group) struct HeartbeatCall {
-    pub client: Client,
-    pub version: i16,
-    pub request: ConsumerGroupHeartbeatRequest,
-}
-
-impl HeartbeatCall {
+impl ConsumerHeartbeat {
     /// The approximate memory in bytes of one stored copy of the request's subscription.
     fn subscription_bytes(&self) -> usize {
         let it = &self.request;
@@ -66,11 +59,11 @@ impl Groups {
     pub(in crate::group) fn consumer_heartbeat(
         &mut self,
         now: Now<'_>,
-        call: &HeartbeatCall,
+        call: &ConsumerHeartbeat,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Output,
     ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
-        let HeartbeatCall { client, version, request } = call;
+        let ConsumerHeartbeat { client, version, request } = call;
         ConsumerGroup::check_heartbeat(*version, request, &self.config.consumer)?;
         let id = &request.group_id;
         if !self.has_room_for_heartbeat(call) {
@@ -86,7 +79,7 @@ impl Groups {
     }
 
     /// Whether the heartbeat fits into the memory.
-    fn has_room_for_heartbeat(&self, call: &HeartbeatCall) -> bool {
+    fn has_room_for_heartbeat(&self, call: &ConsumerHeartbeat) -> bool {
         let request = &call.request;
         if request.member_epoch <= EPOCH_LEAVE {
             return true;
@@ -113,11 +106,11 @@ impl Groups {
     fn begin_consumers(
         &mut self,
         now: Now<'_>,
-        call: &HeartbeatCall,
+        call: &ConsumerHeartbeat,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Output,
     ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
-        let HeartbeatCall { client, request, .. } = call;
+        let ConsumerHeartbeat { client, request, .. } = call;
         let id = request.group_id.as_str();
         let config = &self.config.consumer.for_group(id, now.topics);
         let at = Context { now_ms: now.now_ms, topics: now.topics, config };

@@ -31,49 +31,14 @@ pub struct StateCall {
 }
 
 /// An input for a share group.
+#[allow(missing_docs, reason = "a request is described at its type")]
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// ShareGroupHeartbeat.
-    Heartbeat {
-        /// The request to answer.
-        to: Ticket,
-        /// The request's sender.
-        client: Client,
-        /// The request.
-        request: ShareGroupHeartbeatRequest,
-    },
-    /// One group of a ShareGroupDescribe.
-    Describe {
-        /// The request to answer.
-        to: Ticket,
-        /// The group id.
-        group_id: String,
-    },
-    /// Asks which partitions of a group have a state, for DescribeShareGroupOffsets.
-    Initialized {
-        /// The request to answer.
-        to: Ticket,
-        /// The group id.
-        group_id: Arc<str>,
-    },
-    /// AlterShareGroupOffsets.
-    AlterOffsets {
-        /// The request to answer.
-        to: Ticket,
-        /// The group id.
-        group_id: String,
-        /// The new start offset of each partition.
-        offsets: BTreeMap<PartitionId, i64>,
-    },
-    /// DeleteShareGroupOffsets.
-    DeleteOffsets {
-        /// The request to answer.
-        to: Ticket,
-        /// The group id.
-        group_id: String,
-        /// The topics whose states are deleted.
-        topics: Vec<Uuid>,
-    },
+    Heartbeat(Ticket, Heartbeat),
+    Describe(Ticket, Describe),
+    Initialized(Ticket, Initialized),
+    AlterOffsets(Ticket, AlterOffsets),
+    DeleteOffsets(Ticket, DeleteOffsets),
     /// The share coordinator has answered a [`StateCall`]. This event gets no reply.
     StateAnswered {
         /// The group id.
@@ -83,10 +48,51 @@ pub enum Event {
     },
 }
 
+/// ShareGroupHeartbeat.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Heartbeat {
+    /// The request's sender.
+    pub client: Client,
+    /// The request.
+    pub request: ShareGroupHeartbeatRequest,
+}
+
+/// One group of a ShareGroupDescribe.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Describe {
+    /// The group id.
+    pub group_id: String,
+}
+
+/// Asks which partitions of a group have a state, for DescribeShareGroupOffsets.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Initialized {
+    /// The group id.
+    pub group_id: Arc<str>,
+}
+
+/// AlterShareGroupOffsets.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AlterOffsets {
+    /// The group id.
+    pub group_id: String,
+    /// The new start offset of each partition.
+    pub offsets: BTreeMap<PartitionId, i64>,
+}
+
+/// DeleteShareGroupOffsets.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeleteOffsets {
+    /// The group id.
+    pub group_id: String,
+    /// The topics whose states are deleted.
+    pub topics: Vec<Uuid>,
+}
+
 impl Event {
     /// Whether the event changes nothing.
     pub fn is_query(&self) -> bool {
-        matches!(self, Event::Describe { .. } | Event::Initialized { .. })
+        matches!(self, Event::Describe(..) | Event::Initialized(..))
     }
 }
 

@@ -31,7 +31,10 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-pub use event::{Event, PartitionId, Response, StateCall, StateResults};
+pub use event::{
+    AlterOffsets, DeleteOffsets, Describe, Event, Heartbeat, Initialized, PartitionId, Response,
+    StateCall, StateResults,
+};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_group_describe::{DescribedGroup, Member as DescribedMember};
 use states::States;

@@ -9,7 +9,10 @@ use ringlog_wire::api::share_group_heartbeat::{
 };
 
 use super::heartbeat::{self, Change};
-use super::{Event, Purpose, Response, ShareGroup, StateCall, StateResults};
+use super::{
+    AlterOffsets, DeleteOffsets, Describe, Event, Heartbeat, Initialized, Purpose, Response,
+    ShareGroup, StateCall, StateResults,
+};
 use crate::Ticket;
 use crate::group::any::AnyGroup;
 use crate::group::kind::Group;
@@ -21,7 +24,7 @@ impl Groups {
     /// Handles an event for a share group.
     pub(in crate::group) fn share_step(&mut self, now: Now<'_>, event: Event, out: &mut Output) {
         let (to, response) = match event {
-            Event::Heartbeat { to, client, request } => {
+            Event::Heartbeat(to, Heartbeat { client, request }) => {
                 let refused = |error: GroupError| ShareGroupHeartbeatResponse {
                     error_code: error.code,
                     error_message: Some(error.message),
@@ -30,20 +33,20 @@ impl Groups {
                 let response = self.share_heartbeat(now, &client, &request, out);
                 (to, Response::Heartbeat(response.unwrap_or_else(refused)))
             }
-            Event::Describe { to, group_id } => {
+            Event::Describe(to, Describe { group_id }) => {
                 (to, Response::Describe(self.describe_share_group(now, group_id)))
             }
-            Event::Initialized { to, group_id } => {
+            Event::Initialized(to, Initialized { group_id }) => {
                 let partitions = self.share_group(&group_id).map(|it| it.partitions(now.topics));
                 (to, Response::Initialized(partitions.unwrap_or_default()))
             }
-            Event::AlterOffsets { to, group_id, offsets } => {
+            Event::AlterOffsets(to, AlterOffsets { group_id, offsets }) => {
                 let new = ShareGroup::new(&group_id);
                 let change = (self.share_group_or(&new))
                     .and_then(|group| group.alter_offsets(now.topics, offsets));
                 return self.operate(&group_id, Purpose::AlterOffsets(to), change, out);
             }
-            Event::DeleteOffsets { to, group_id, topics } => {
+            Event::DeleteOffsets(to, DeleteOffsets { group_id, topics }) => {
                 let change = (self.share_group(&group_id))
                     .and_then(|group| group.delete_states(now.topics, BTreeSet::from_iter(topics)));
                 return self.operate(&group_id, Purpose::DeleteOffsets(to), change, out);

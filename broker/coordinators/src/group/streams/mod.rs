@@ -57,8 +57,8 @@ use crate::{Ticket, TopicsView};
 pub enum Event {
     /// StreamsGroupHeartbeat, with the ticket to answer.
     Heartbeat(Ticket, Box<Heartbeat>),
-    /// One group of a StreamsGroupDescribe: the ticket to answer, and the group id.
-    Describe(Ticket, String),
+    /// One group of a StreamsGroupDescribe, with the ticket to answer.
+    Describe(Ticket, Describe),
     /// A [`TopicCreation`] has ended. This event gets no reply.
     TopicsCreated {
         /// The group that has asked for the topics.
@@ -66,6 +66,13 @@ pub enum Event {
         /// The name of each topic that was not created, and the reason.
         failures: Vec<(String, String)>,
     },
+}
+
+/// One group of a StreamsGroupDescribe.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Describe {
+    /// The group id.
+    pub group_id: String,
 }
 
 /// A StreamsGroupHeartbeat, and who sent it.

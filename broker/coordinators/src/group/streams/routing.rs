@@ -6,7 +6,7 @@
 use ringlog_wire::api::streams_group_describe::DescribedGroup;
 use ringlog_wire::api::streams_group_heartbeat::{EPOCH_JOIN, StreamsGroupHeartbeatResponse};
 
-use super::{Context, Effects, Event, Heartbeat, StreamsGroup, check};
+use super::{Context, Describe, Effects, Event, Heartbeat, StreamsGroup, check};
 use crate::group::any::AnyGroup;
 use crate::group::kind::Group;
 use crate::group::records::Kind;
@@ -32,7 +32,7 @@ impl Groups {
                 let response = self.streams_heartbeat(now, &call, out);
                 out.reply(to, Response::StreamsHeartbeat(response));
             }
-            Event::Describe(to, group_id) => {
+            Event::Describe(to, Describe { group_id }) => {
                 out.reply(to, Response::StreamsDescribe(self.describe_streams(group_id)));
             }
             Event::TopicsCreated { group_id, failures } => {

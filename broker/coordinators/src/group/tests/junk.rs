@@ -14,6 +14,7 @@ use ringlog_wire::records::group::{
 
 use super::consumers::{alive, first};
 use super::*;
+use crate::group::{ConsumerDescribe, Delete, Describe};
 
 const RECORDS: usize = 60;
 
@@ -198,13 +199,13 @@ fn whatever_a_log_says_nothing_breaks() {
         bench.pass(1_000);
         bench.beat(&first("e", &["a"]));
         let to = bench.ticket();
-        bench.step(Event::ConsumerDescribe { to, group_id: "g".to_owned() });
+        bench.step(Event::ConsumerDescribe(to, ConsumerDescribe { group_id: "g".to_owned() }));
         let to = bench.ticket();
-        bench.step(Event::Describe { to, version: 6, group_id: "g".to_owned() });
+        bench.step(Event::Describe(to, Describe { version: 6, group_id: "g".to_owned() }));
         bench.pass(700_000);
         for group in ["g", "h", ""] {
             let to = bench.ticket();
-            bench.step(Event::Delete { to, group_id: group.to_owned() });
+            bench.step(Event::Delete(to, Delete { group_id: group.to_owned() }));
         }
         bench.restart();
     }

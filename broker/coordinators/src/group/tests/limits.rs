@@ -1,6 +1,7 @@
 //! Bad input: a million group ids, members that never come back, endless metadata.
 
 use super::*;
+use crate::group::{Fetch, Join, TxnCommit};
 use crate::memory::with_reserve;
 
 const LIMIT: usize = 1 << 20;
@@ -131,10 +132,12 @@ fn offsets_in_transactions_are_counted() {
         };
         let to = bench.ticket();
         let Bench { groups, topics, now_ms, .. } = &mut bench;
-        let out =
-            groups.step(*now_ms, Event::TxnCommit { to, version: 3, request }, topics, &mut || {
-                unreachable!("nobody joins")
-            });
+        let out = groups.step(
+            *now_ms,
+            Event::TxnCommit(to, TxnCommit { version: 3, request }),
+            topics,
+            &mut || unreachable!("nobody joins"),
+        );
         if out.records.is_empty() {
             assert_eq!(out.transactional, None);
             refused = true;
@@ -163,7 +166,7 @@ fn a_partition_named_endlessly_is_not_told_endlessly() {
         topics: Some(vec![topic]),
         ..Default::default()
     };
-    bench.step(Event::Fetch { to, version: 8, require_stable: false, group });
+    bench.step(Event::Fetch(to, Fetch { version: 8, require_stable: false, group }));
     let told = bench.answers.remove(&to).expect("it is answered");
     assert!(told.bytes() < 1_000);
     let Response::Fetch(told) = told else { panic!("{told:?}") };
@@ -179,7 +182,7 @@ fn long_ids_are_refused_and_none_is_given_out() {
     // A client with a very long client id still gets a usable member id.
     let to = bench.ticket();
     let client = Client { id: "\u{e9}".repeat(16_000), host: String::new(), rights: None };
-    bench.step(Event::Join { to, client, version: 9, request: asks("").request });
+    bench.step(Event::Join(to, Join { client, version: 9, request: asks("").request }));
     let told = bench.joined(to);
     assert_eq!(told.error_code, ErrorCode::MemberIdRequired);
     let waits = bench.join(asks(&told.member_id));

@@ -43,13 +43,14 @@ use super::classic::ClassicGroup;
 use super::kind::Group;
 use super::records::GroupMetadataValue;
 use super::*;
+use crate::group::{Join, SyncGroup};
 pub(super) use crate::test_topics::{Topics, uuid};
 
 /// Sends the event of this name, and returns the response of the same name, which must come at
 /// once.
 macro_rules! ask {
     ($bench:expr, $name:ident { $($fields:tt)* }) => {
-        match $bench.ask(|to| $crate::group::Event::$name { to, $($fields)* }) {
+        match $bench.ask(|to| $crate::group::Event::$name(to, $crate::group::$name { $($fields)* })) {
             $crate::group::Response::$name(response) => response,
             other => panic!("{other:?} answers another request"),
         }
@@ -274,7 +275,7 @@ impl Bench {
     }
 
     pub fn join(&mut self, JoinBuilder { version, request }: JoinBuilder) -> Ticket {
-        self.send(|to| Event::Join { to, client: client(), version, request })
+        self.send(|to| Event::Join(to, Join { client: client(), version, request }))
     }
 
     /// The answer to a JoinGroup.
@@ -309,7 +310,7 @@ impl Bench {
     }
 
     pub fn sync_of(&mut self, request: SyncGroupRequest) -> Ticket {
-        self.send(|to| Event::Sync { to, request })
+        self.send(|to| Event::Sync(to, SyncGroup { request }))
     }
 
     /// The answer to a SyncGroup.

@@ -11,7 +11,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::partitions::{OFFSETS, PARTITIONS, Write};
 use crate::Ticket;
-use crate::txn::Event;
+use crate::txn::{AddOffsets, AddPartitions, EndTxn, Event, InitProducerId, Verify};
 
 /// The transaction timeout, in milliseconds.
 pub(super) const TIMEOUT_MS: i32 = 400;
@@ -128,19 +128,21 @@ impl Producer {
                     producer_id,
                     producer_epoch,
                 };
-                Event::InitProducerId { to, version: 5, request }
+                Event::InitProducerId(to, InitProducerId { version: 5, request })
             }
-            What::Add { partition: OFFSETS } => Event::AddOffsets {
+            What::Add { partition: OFFSETS } => Event::AddOffsets(
                 to,
-                version: 3,
-                request: AddOffsetsToTxnRequest {
-                    transactional_id,
-                    producer_id,
-                    producer_epoch,
-                    group_id: "g".to_owned(),
+                AddOffsets {
+                    version: 3,
+                    request: AddOffsetsToTxnRequest {
+                        transactional_id,
+                        producer_id,
+                        producer_epoch,
+                        group_id: "g".to_owned(),
+                    },
+                    offsets_partition: PARTITIONS[OFFSETS].1,
                 },
-                offsets_partition: PARTITIONS[OFFSETS].1,
-            },
+            ),
             What::Add { partition } => {
                 let (name, index) = PARTITIONS[partition];
                 let topic =
@@ -152,24 +154,29 @@ impl Producer {
                     verify_only: false,
                     topics: vec![topic],
                 };
-                Event::AddPartitions { to, version: 3, transaction, refused: Default::default() }
+                Event::AddPartitions(
+                    to,
+                    AddPartitions { version: 3, transaction, refused: Default::default() },
+                )
             }
             What::Write(write) => {
                 let (topic, index) = PARTITIONS[write.partition];
-                Event::Verify {
+                Event::Verify(
                     to,
-                    transactional_id,
-                    producer_id: write.producer_id,
-                    producer_epoch: write.producer_epoch,
-                    partitions: vec![(topic.to_owned(), index)],
-                    add: write.second,
-                }
+                    Verify {
+                        transactional_id,
+                        producer_id: write.producer_id,
+                        producer_epoch: write.producer_epoch,
+                        partitions: vec![(topic.to_owned(), index)],
+                        add: write.second,
+                    },
+                )
             }
             What::End { committed, .. } => {
                 let version = if self.second { 5 } else { 4 };
                 let request =
                     EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
-                Event::EndTxn { to, version, request }
+                Event::EndTxn(to, EndTxn { version, request })
             }
         }
     }

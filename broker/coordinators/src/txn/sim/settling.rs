@@ -23,7 +23,8 @@ use super::world::read;
 use crate::Ticket;
 use crate::txn::settle::{Case, Finding, RESTART_MS_MIN};
 use crate::txn::{
-    Command, Event, Markers, Output, Response, TransactionRecord, Transactions, TxnConfig,
+    Command, Describe, Event, Inquire, MarkerWritten, Markers, Output, Response, TransactionRecord,
+    Transactions, TxnConfig,
 };
 
 const PRODUCERS: usize = 2;
@@ -337,7 +338,7 @@ impl World {
             leader.append(Batch::Marker(marker));
             ErrorCode::None
         };
-        let output = self.step(Event::MarkerWritten {
+        let output = self.step(Event::MarkerWritten(MarkerWritten {
             transactional_id: sent.transactional_id,
             producer_id,
             producer_epoch,
@@ -345,7 +346,7 @@ impl World {
             topic,
             partition,
             result,
-        });
+        }));
         self.carry_out(output);
     }
 
@@ -377,14 +378,14 @@ impl World {
 
     fn answer(&mut self, question: Question) -> Finding {
         let deposed = self.deposed.as_mut().filter(|_| self.rng.chance(1, 3));
-        let mut event = Event::Inquire { to: LEADER, questions: vec![question.clone()] };
+        let mut event = Event::Inquire(LEADER, Inquire { questions: vec![question.clone()] });
         if self.is_apache {
             let mut listed = deposed.as_deref().unwrap_or(&self.coordinator).iter();
             match listed.find(|(_, it)| it.producer_id == question.producer_id) {
                 // An ACL hides one of the ids.
                 None | Some(("t0", _)) => return Finding::Unproven,
                 Some((id, _)) => {
-                    event = Event::Describe { to: LEADER, transactional_id: id.into() }
+                    event = Event::Describe(LEADER, Describe { transactional_id: id.into() })
                 }
             }
         }

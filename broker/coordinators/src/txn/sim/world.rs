@@ -11,7 +11,9 @@ use super::producers::{Producer, What, id_name};
 use crate::Ticket;
 use crate::txn::record::record_of;
 use crate::txn::state::Transaction;
-use crate::txn::{Command, Event, Markers, Output, Response, Transactions, TxnConfig};
+use crate::txn::{
+    Command, Event, MarkerWritten, Markers, Output, Response, Transactions, TxnConfig,
+};
 
 const IDS: usize = 3;
 const LIVE_MAX: usize = 6;
@@ -230,7 +232,7 @@ impl World {
 
     fn step(&mut self, event: Event) {
         let World { machine, rng, next_id, now_ms, .. } = self;
-        let may_wait = matches!(event, Event::Verify { .. });
+        let may_wait = matches!(event, Event::Verify(..));
         let output = machine.step(*now_ms, event, &mut || producer_id(rng, next_id));
         self.figures.waits += usize::from(may_wait && output.commands.is_empty());
         self.put(output);
@@ -348,7 +350,7 @@ impl World {
             result = ErrorCode::RequestTimedOut;
         }
         let (topic, partition) = PARTITIONS[marker.partition];
-        self.results.push(Event::MarkerWritten {
+        self.results.push(Event::MarkerWritten(MarkerWritten {
             transactional_id: marker.transactional_id,
             producer_id: marker.producer_id,
             producer_epoch: marker.producer_epoch,
@@ -356,7 +358,7 @@ impl World {
             topic: topic.to_owned(),
             partition,
             result,
-        });
+        }));
     }
 
     pub(super) fn result_arrives(&mut self) {

@@ -46,13 +46,9 @@ fn rule_33_who_is_not_the_producer_adds_nothing() {
     }
     let told = Fixture::new().add(3, (PID, 5), &[("a", 0)]);
     assert_eq!(told, "AddPartitions a-0:INVALID_PRODUCER_ID_MAPPING");
-    let Event::AddPartitions { to, version, mut transaction, refused } =
-        adding(3, (PID, 5), &[("a", 0)], false)
-    else {
-        unreachable!("it is one")
-    };
-    transaction.transactional_id.clear();
-    let told = Fixture::new().step(Event::AddPartitions { to, version, transaction, refused });
+    let mut request = adding(3, (PID, 5), &[("a", 0)], false);
+    request.transaction.transactional_id.clear();
+    let told = Fixture::new().step(Event::AddPartitions(TICKET, request));
     assert_eq!(told, "AddPartitions a-0:INVALID_REQUEST");
 }
 
@@ -70,7 +66,8 @@ fn rule_33_a_leader_looks_whether_its_partition_was_added() {
     ];
     check(&table, at, |fixture| fixture.verify((PID, 5), &[("a", 0), ("a", 1)], false));
     let by_request = |fixture: &mut Fixture| {
-        let told = fixture.step(adding(4, (PID, 5), &[("a", 0), ("a", 1)], true));
+        let request = adding(4, (PID, 5), &[("a", 0), ("a", 1)], true);
+        let told = fixture.step(Event::AddPartitions(TICKET, request));
         told.replace("AddPartitions", "Verify")
     };
     check(&table, at, by_request);
@@ -131,16 +128,12 @@ fn rule_34_the_new_id_waits_too() {
 #[test]
 fn rule_37_one_bad_partition_and_none_is_added() {
     let mut fixture = Fixture::of(at(State::Empty));
-    let Event::AddPartitions { to, version, transaction, .. } =
-        adding(3, (PID, 5), &[("a", 0), ("a", 1), ("b", 0)], false)
-    else {
-        unreachable!("it is one")
-    };
+    let request = adding(3, (PID, 5), &[("a", 0), ("a", 1), ("b", 0)], false);
     let refused = Refused::from([
         ("a".to_owned(), [(1, ErrorCode::UnknownTopicOrPartition)].into()),
         ("b".to_owned(), [(0, ErrorCode::TopicAuthorizationFailed)].into()),
     ]);
-    let told = fixture.step(Event::AddPartitions { to, version, transaction, refused });
+    let told = fixture.step(Event::AddPartitions(TICKET, AddPartitions { refused, ..request }));
     let expected = "AddPartitions a-0:OPERATION_NOT_ATTEMPTED a-1:UNKNOWN_TOPIC_OR_PARTITION \
                     b-0:TOPIC_AUTHORIZATION_FAILED";
     assert_eq!(told, expected);
@@ -154,16 +147,15 @@ fn rule_37_many_bad_partitions_take_no_time() {
     let name = "a".repeat(i16::MAX as usize);
     let indexes = 0..100_000;
     let mut fixture = Fixture::of(at(State::Empty));
-    let mut event = adding(3, (PID, 5), &[], false);
-    let Event::AddPartitions { transaction, refused, .. } = &mut event else {
-        unreachable!("it is one")
-    };
+    let mut request = adding(3, (PID, 5), &[], false);
+    let AddPartitions { transaction, refused, .. } = &mut request;
     let partitions = indexes.clone().collect();
     transaction.topics = vec![AddPartitionsToTxnTopic { name: name.clone(), partitions }];
     let code = ErrorCode::UnknownTopicOrPartition;
     refused.insert(name, indexes.clone().map(|index| (index, code)).collect());
     let began = Instant::now();
-    let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
+    let output =
+        fixture.machine.step(fixture.now_ms, Event::AddPartitions(TICKET, request), &mut || None);
     assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
     let [Command::Reply { response: Response::AddPartitions(told), .. }] = &output.commands[..]
     else {

@@ -109,7 +109,7 @@ fn rule_34_who_is_not_the_producer_ends_nothing() {
         check(&table, second, |fixture| fixture.end(version, (PID + 1, 5), true));
         assert_eq!(Fixture::new().end(version, (PID, 5), true), mapping);
         let request = EndTxnRequest::default();
-        let told = Fixture::new().step(Event::EndTxn { to: TICKET, version, request });
+        let told = Fixture::new().step(Event::EndTxn(TICKET, EndTxn { version, request }));
         assert_eq!(told, "EndTxn INVALID_REQUEST -1/-1");
     }
 }

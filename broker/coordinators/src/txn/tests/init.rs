@@ -7,15 +7,19 @@ use super::*;
 #[test]
 fn rule_30_a_producer_without_transactional_id_gets_a_new_id_always() {
     let mut fixture = Fixture::new();
-    let request = |producer_id, producer_epoch| Event::InitProducerId {
-        to: TICKET,
-        version: 5,
-        request: InitProducerIdRequest {
-            transactional_id: None,
-            transaction_timeout_ms: 0,
-            producer_id,
-            producer_epoch,
-        },
+    let request = |producer_id, producer_epoch| {
+        Event::InitProducerId(
+            TICKET,
+            InitProducerId {
+                version: 5,
+                request: InitProducerIdRequest {
+                    transactional_id: None,
+                    transaction_timeout_ms: 0,
+                    producer_id,
+                    producer_epoch,
+                },
+            },
+        )
     };
     assert_eq!(fixture.step(request(-1, -1)), "InitProducerId NONE 200/0");
     assert_eq!(fixture.step(request(-1, -1)), "InitProducerId NONE 201/0");
@@ -57,7 +61,8 @@ fn rule_32_what_is_asked_for_wrongly() {
             transaction_timeout_ms,
             ..InitProducerIdRequest::default()
         };
-        let told = Fixture::new().step(Event::InitProducerId { to: TICKET, version: 5, request });
+        let told = Fixture::new()
+            .step(Event::InitProducerId(TICKET, InitProducerId { version: 5, request }));
         assert_eq!(told, format!("InitProducerId {code} -1/-1"), "{id:?} {transaction_timeout_ms}");
     }
 }

@@ -14,15 +14,17 @@ fn a_coordinator_that_is_full_takes_no_new_id() {
     fixture.know("other", at(State::Empty));
     assert_eq!(fixture.init(5, None), full);
     assert_eq!(fixture.ids.len(), 20, "no producer id was spent");
-    let other = Event::InitProducerId {
-        to: TICKET,
-        version: 5,
-        request: InitProducerIdRequest {
-            transactional_id: Some("other".to_owned()),
-            transaction_timeout_ms: 1,
-            ..InitProducerIdRequest::default()
+    let other = Event::InitProducerId(
+        TICKET,
+        InitProducerId {
+            version: 5,
+            request: InitProducerIdRequest {
+                transactional_id: Some("other".to_owned()),
+                transaction_timeout_ms: 1,
+                ..InitProducerIdRequest::default()
+            },
         },
-    };
+    );
     assert_eq!(fixture.step(other), "other: Empty 100/6 [] v0; InitProducerId NONE 100/6");
     // Once an id has expired, there is room again.
     assert_eq!(fixture.ring(), "other: gone");
@@ -41,7 +43,7 @@ fn the_bytes_of_the_state_are_bounded() {
             transaction_timeout_ms: 1,
             ..InitProducerIdRequest::default()
         };
-        let event = Event::InitProducerId { to: TICKET, version: 5, request };
+        let event = Event::InitProducerId(TICKET, InitProducerId { version: 5, request });
         let records = fixture.machine.step(START_MS, event, &mut || Some(1)).records;
         fixture.log.extend(records.clone());
         !records.is_empty()

@@ -25,7 +25,10 @@ use ringlog_wire::records::TransactionRecord;
 
 use super::record::{record_of, transaction_of};
 use super::state::{NO_PRODUCER_ID, State, Transaction, by_topic, pairs};
-use super::{Command, Event, Markers, Output, Response, Transactions, TxnConfig};
+use super::{
+    AddOffsets, AddPartitions, Command, Describe, EndTxn, Event, InitProducerId, List,
+    MarkerWritten, Markers, Output, Response, Transactions, TxnConfig, Verify,
+};
 use crate::Ticket;
 
 const START_MS: i64 = 1_000_000;
@@ -123,20 +126,22 @@ impl Fixture {
 
     fn init(&mut self, version: i16, expected: Option<(i64, i16)>) -> String {
         let (producer_id, producer_epoch) = expected.unwrap_or((-1, -1));
-        self.step(Event::InitProducerId {
-            to: TICKET,
-            version,
-            request: InitProducerIdRequest {
-                transactional_id: Some("t".to_owned()),
-                transaction_timeout_ms: 60_000,
-                producer_id,
-                producer_epoch,
+        self.step(Event::InitProducerId(
+            TICKET,
+            InitProducerId {
+                version,
+                request: InitProducerIdRequest {
+                    transactional_id: Some("t".to_owned()),
+                    transaction_timeout_ms: 60_000,
+                    producer_id,
+                    producer_epoch,
+                },
             },
-        })
+        ))
     }
 
     fn add(&mut self, version: i16, claim: (i64, i16), wanted: &[(&str, i32)]) -> String {
-        self.step(adding(version, claim, wanted, false))
+        self.step(Event::AddPartitions(TICKET, adding(version, claim, wanted, false)))
     }
 
     fn add_offsets(&mut self, version: i16, claim: (i64, i16)) -> String {
@@ -146,7 +151,7 @@ impl Fixture {
             producer_epoch: claim.1,
             group_id: "g".to_owned(),
         };
-        self.step(Event::AddOffsets { to: TICKET, version, request, offsets_partition: 12 })
+        self.step(Event::AddOffsets(TICKET, AddOffsets { version, request, offsets_partition: 12 }))
     }
 
     fn end(&mut self, version: i16, claim: (i64, i16), committed: bool) -> String {
@@ -156,18 +161,20 @@ impl Fixture {
             producer_epoch: claim.1,
             committed,
         };
-        self.step(Event::EndTxn { to: TICKET, version, request })
+        self.step(Event::EndTxn(TICKET, EndTxn { version, request }))
     }
 
     fn verify(&mut self, claim: (i64, i16), wanted: &[(&str, i32)], add: bool) -> String {
-        self.step(Event::Verify {
-            to: TICKET,
-            transactional_id: "t".to_owned(),
-            producer_id: claim.0,
-            producer_epoch: claim.1,
-            partitions: owned(wanted),
-            add,
-        })
+        self.step(Event::Verify(
+            TICKET,
+            Verify {
+                transactional_id: "t".to_owned(),
+                producer_id: claim.0,
+                producer_epoch: claim.1,
+                partitions: owned(wanted),
+                add,
+            },
+        ))
     }
 
     fn written(&mut self, claim: (i64, i16), at: (&str, i32), result: ErrorCode) -> String {
@@ -181,7 +188,7 @@ impl Fixture {
         at: (&str, i32),
         result: ErrorCode,
     ) -> String {
-        self.step(Event::MarkerWritten {
+        self.step(Event::MarkerWritten(MarkerWritten {
             transactional_id: "t".to_owned(),
             producer_id: claim.0,
             producer_epoch: claim.1,
@@ -189,7 +196,7 @@ impl Fixture {
             topic: at.0.to_owned(),
             partition: at.1,
             result,
-        })
+        }))
     }
 }
 
@@ -197,7 +204,12 @@ fn owned(partitions: &[(&str, i32)]) -> Vec<(String, i32)> {
     partitions.iter().map(|&(topic, index)| (topic.to_owned(), index)).collect()
 }
 
-fn adding(version: i16, claim: (i64, i16), wanted: &[(&str, i32)], verify_only: bool) -> Event {
+fn adding(
+    version: i16,
+    claim: (i64, i16),
+    wanted: &[(&str, i32)],
+    verify_only: bool,
+) -> AddPartitions {
     let topic = |&(name, index): &(&str, i32)| AddPartitionsToTxnTopic {
         name: name.to_owned(),
         partitions: vec![index],
@@ -209,7 +221,7 @@ fn adding(version: i16, claim: (i64, i16), wanted: &[(&str, i32)], verify_only: 
         verify_only,
         topics: wanted.iter().map(topic).collect(),
     };
-    Event::AddPartitions { to: TICKET, version, transaction, refused: Default::default() }
+    AddPartitions { version, transaction, refused: Default::default() }
 }
 
 /// The transaction of "t" in `state`, with epoch 5. It has partition a-0 if the state allows that.

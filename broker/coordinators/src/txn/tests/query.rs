@@ -10,7 +10,7 @@ use super::super::{Filters, IdFilter, states_named};
 use super::*;
 
 fn describe(fixture: &mut Fixture, id: &str) -> TransactionState {
-    let event = Event::Describe { to: TICKET, transactional_id: id.to_owned() };
+    let event = Event::Describe(TICKET, Describe { transactional_id: id.to_owned() });
     let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
     assert!(output.records.is_empty());
     match &output.commands[..] {
@@ -62,7 +62,7 @@ fn rule_43_transactions_are_listed_by_what_is_asked_for() {
     }
     fixture.now_ms += 500;
     let mut check = |filters: Filters, ids: &str| {
-        let event = Event::List { to: TICKET, filters: Arc::new(filters.clone()) };
+        let event = Event::List(TICKET, List { filters: Arc::new(filters.clone()) });
         let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
         let [Command::Reply { to: TICKET, response: Response::List(listed) }] =
             &output.commands[..]

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringlog_coordinators::{Answer, txn};
+use ringlog_coordinators::{Answer, TypedRequest, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::{Guard, Waiter};
 use ringlog_partition::slab::{LogKey, VerificationKey, next_key};
@@ -139,11 +139,8 @@ impl Produces {
         answer: Result<Answer, ErrorCode>,
     ) {
         let Some(pending) = self.verifications.remove(key) else { return };
-        let answers = match answer.map(Answer::into_transaction) {
-            Ok(txn::Response::Verify(codes)) => {
-                codes.into_iter().map(|(_, _, code)| code).collect()
-            }
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        let answers = match answer.map(txn::Verify::response) {
+            Ok(codes) => codes.into_iter().map(|(_, _, code)| code).collect(),
             Err(code) => vec![code; pending.asked.len()],
         };
         assert!(answers.len() == pending.asked.len(), "a code for each partition");

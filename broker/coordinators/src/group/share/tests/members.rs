@@ -5,6 +5,7 @@ use ringlog_wire::api::offset_delete::OffsetDeleteRequest;
 
 use super::*;
 use crate::group::tests::{commits, consumers};
+use crate::group::{Commit, ConsumerDescribe, ConsumerHeartbeat, DeleteOffsets, Describe, Join};
 
 #[test]
 fn partitions_are_assigned_once_their_states_exist() {
@@ -157,18 +158,23 @@ fn an_id_belongs_to_one_kind_of_group() {
 
     let request =
         JoinGroupRequest { group_id: group_id(), session_timeout_ms: 9_000, ..Default::default() };
-    let join = it.ask(|to| Event::Join { to, client: client(), version: 5, request });
+    let join = it.ask(|to| Event::Join(to, Join { client: client(), version: 5, request }));
     assert!(
         matches!(join, Response::Join(it) if it.error_code == ErrorCode::InconsistentGroupProtocol)
     );
     let request = consumers::first("c", &[]);
     let delete = OffsetDeleteRequest { group_id: group_id(), topics: vec![] };
     for response in [
-        it.ask(|to| Event::ConsumerHeartbeat { to, client: client(), version: 1, request }),
-        it.ask(|to| Event::ConsumerDescribe { to, group_id: group_id() }),
-        it.ask(|to| Event::Describe { to, version: 6, group_id: group_id() }),
-        it.ask(|to| Event::Commit { to, version: 8, request: commits("a", &[(0, 7)]) }),
-        it.ask(|to| Event::DeleteOffsets { to, request: delete }),
+        it.ask(|to| {
+            Event::ConsumerHeartbeat(
+                to,
+                ConsumerHeartbeat { client: client(), version: 1, request },
+            )
+        }),
+        it.ask(|to| Event::ConsumerDescribe(to, ConsumerDescribe { group_id: group_id() })),
+        it.ask(|to| Event::Describe(to, Describe { version: 6, group_id: group_id() })),
+        it.ask(|to| Event::Commit(to, Commit { version: 8, request: commits("a", &[(0, 7)]) })),
+        it.ask(|to| Event::DeleteOffsets(to, DeleteOffsets { request: delete })),
     ] {
         assert!(format!("{response:?}").contains("GroupIdNotFound"), "{response:?}");
     }
@@ -176,7 +182,7 @@ fn an_id_belongs_to_one_kind_of_group() {
 
     let deleted = it.delete_group();
     assert_eq!(it.outcome(deleted), Some(NONE));
-    it.ask(|to| Event::Commit { to, version: 8, request: commits("a", &[(0, 7)]) });
+    it.ask(|to| Event::Commit(to, Commit { version: 8, request: commits("a", &[(0, 7)]) }));
     let refused = it.beat("m", 0, &["a"]);
     assert_eq!(refused.error_message.as_deref(), Some("Group g is not a share group."));
     for ticket in [it.alter(&[(a(0), 1)]), it.delete_offsets(&[a(0).0])] {

@@ -14,7 +14,9 @@ use ringlog_wire::api::share_group_heartbeat::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{Event, PartitionId, Response, ShareGroup, StateResults};
+use super::{
+    AlterOffsets, DeleteOffsets, Event, Heartbeat, PartitionId, Response, ShareGroup, StateResults,
+};
 use crate::group::kind::Group;
 use crate::group::tests::{Bench, client, uuid};
 use crate::group::{self, GroupRecord};
@@ -103,7 +105,9 @@ impl Fixture {
     fn beat_with(&mut self, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
         let client = client();
         let written = self.log.len();
-        match self.ask(|to| group::Event::Share(Event::Heartbeat { to, client, request })) {
+        match self
+            .ask(|to| group::Event::Share(Event::Heartbeat(to, Heartbeat { client, request })))
+        {
             group::Response::Share(Response::Heartbeat(response)) => {
                 let is_refused = !response.error_code.is_none();
                 assert!(!is_refused || self.log.len() == written, "a refusal changes nothing");
@@ -116,17 +120,21 @@ impl Fixture {
     fn alter(&mut self, offsets: &[(PartitionId, i64)]) -> Ticket {
         let group_id = "g".into();
         let offsets = offsets.iter().copied().collect();
-        self.send(|to| group::Event::Share(Event::AlterOffsets { to, group_id, offsets }))
+        self.send(|to| {
+            group::Event::Share(Event::AlterOffsets(to, AlterOffsets { group_id, offsets }))
+        })
     }
 
     fn delete_offsets(&mut self, topics: &[Uuid]) -> Ticket {
         let group_id = "g".into();
         let topics = topics.to_vec();
-        self.send(|to| group::Event::Share(Event::DeleteOffsets { to, group_id, topics }))
+        self.send(|to| {
+            group::Event::Share(Event::DeleteOffsets(to, DeleteOffsets { group_id, topics }))
+        })
     }
 
     fn delete_group(&mut self) -> Ticket {
-        self.send(|to| group::Event::Delete { to, group_id: "g".into() })
+        self.send(|to| group::Event::Delete(to, group::Delete { group_id: "g".into() }))
     }
 
     /// The first error in the response to an operator, or `None` while the request waits.

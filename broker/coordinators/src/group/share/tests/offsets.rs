@@ -1,6 +1,7 @@
 //! The initialization, change and deletion of states.
 
 use super::*;
+use crate::group::share::Initialized;
 
 const BUSY: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 
@@ -14,7 +15,9 @@ fn used() -> Fixture {
 }
 
 fn initialized(it: &mut Fixture) -> Vec<PartitionId> {
-    match it.ask(|to| group::Event::Share(Event::Initialized { to, group_id: "g".into() })) {
+    match it
+        .ask(|to| group::Event::Share(Event::Initialized(to, Initialized { group_id: "g".into() })))
+    {
         group::Response::Share(Response::Initialized(partitions)) => partitions,
         other => panic!("{other:?}"),
     }

@@ -107,7 +107,8 @@ impl Fixture {
     }
 
     fn describe(&mut self) -> DescribedGroup {
-        match self.ask(|to| group::Event::Streams(Event::Describe(to, "g".into()))) {
+        let request = super::Describe { group_id: "g".into() };
+        match self.ask(|to| group::Event::Streams(Event::Describe(to, request))) {
             Response::StreamsDescribe(group) => group,
             other => panic!("{other:?}"),
         }

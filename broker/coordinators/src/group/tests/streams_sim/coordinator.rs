@@ -110,7 +110,8 @@ impl Sim {
     }
 
     pub(super) fn describe(&mut self) -> DescribedGroup {
-        match self.send(Event::Streams(streams::Event::Describe(Ticket(0), GROUP.to_owned()))) {
+        let request = streams::Describe { group_id: GROUP.to_owned() };
+        match self.send(Event::Streams(streams::Event::Describe(Ticket(0), request))) {
             Some(Response::StreamsDescribe(group)) => group,
             other => panic!("a description is answered at once, not {other:?}"),
         }

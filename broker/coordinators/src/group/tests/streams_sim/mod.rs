@@ -29,7 +29,7 @@ use world::App;
 use super::{Entry, Topics};
 use crate::Ticket;
 use crate::group::streams::{self, TopicCreation};
-use crate::group::{DeletedTopic, Event, GroupConfig, Groups, Response};
+use crate::group::{Delete, DeletedTopic, Event, GroupConfig, Groups, Response};
 
 const GROUP: &str = "g";
 const STEPS: usize = 250;
@@ -202,7 +202,7 @@ impl Sim {
         }
         self.pass(SESSION_MS);
         let Some(Response::Delete(result)) =
-            self.send(Event::Delete { to: Ticket(0), group_id: GROUP.to_owned() })
+            self.send(Event::Delete(Ticket(0), Delete { group_id: GROUP.to_owned() }))
         else {
             panic!("a deletion is answered at once")
         };

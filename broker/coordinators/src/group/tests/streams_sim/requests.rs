@@ -9,7 +9,7 @@ use super::thread::{Role, Task, Thread};
 use super::{GROUP, Sim};
 use crate::Ticket;
 use crate::group::tests::{commit_of, streams_heartbeat};
-use crate::group::{Command, Event, Output, Response};
+use crate::group::{Command, Commit, Event, Output, Response};
 
 impl Sim {
     /// Lets the coordinator decide a heartbeat. Returns `None` if it crashes before the records are
@@ -130,7 +130,7 @@ impl Sim {
         let epoch = (self.threads[index].epoch - self.random.pick(&[0, 0, 1, 3])).max(0);
         let mut request = commit_of(&self.threads[index].id, epoch, topic, partition);
         request.topics[0].partitions[0].committed_offset = self.now_ms;
-        let code = match self.send(Event::Commit { to: Ticket(0), version: 9, request }) {
+        let code = match self.send(Event::Commit(Ticket(0), Commit { version: 9, request })) {
             Some(Response::Commit(response)) => response.topics[0].partitions[0].error_code,
             other => panic!("a commit is answered at once, not {other:?}"),
         };
