@@ -127,9 +127,10 @@ impl Checked {
         if !is_needed {
             return Outcome::Reply(respond(Ok(Results::new())));
         }
-        let api = (request.api, request.version);
         let mut outcome =
-            forward::call(request, api, body, move |_, response| respond(response.map(results_of)));
+            forward::call(request, request.api, request.version, body, move |_, response| {
+                respond(response.map(results_of))
+            });
         if let Outcome::Forward(wrapped, _) = &mut outcome {
             wrapped.check = check;
         }

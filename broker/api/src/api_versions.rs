@@ -24,7 +24,7 @@ pub fn handle(
 ) -> Outcome {
     let node_id = world.config.node_id;
     let supported = features::supported();
-    request.answer(|view| respond(&world.image, node_id, supported, (request, view), served))
+    request.answer(|view| respond(&world.image, node_id, supported, request, view, served))
 }
 
 /// Like [`handle`], on the controller listener.
@@ -36,7 +36,7 @@ pub fn handle_on_controller(
     let view = ApiVersionsRequest::decode(request.version, request.body)?;
     let node_id = call.node.quorum.config().me.id;
     let response =
-        respond(call.node.image(), node_id, features::supported(), (request, view), served);
+        respond(call.node.image(), node_id, features::supported(), request, view, served);
     Ok(Answer::Now(request.reply_to().answer(&response).bytes))
 }
 
@@ -44,7 +44,8 @@ fn respond(
     image: &Image,
     node_id: i32,
     supported: Vec<FeatureRange>,
-    (request, view): (&Request<'_>, ApiVersionsRequest),
+    request: &Request<'_>,
+    view: ApiVersionsRequest,
     served: impl Iterator<Item = &'static Api>,
 ) -> ApiVersionsResponse {
     let valid = request.version < 3

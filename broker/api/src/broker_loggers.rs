@@ -2,7 +2,7 @@
 //!
 //! The levels belong to the process, so no controller is asked.
 
-use ringlog_controller::decisions::alter::{Change, Op, ResourceChange, check_form};
+use ringlog_controller::decisions::alter::{Op, ResourceChange, check_form};
 use ringlog_metadata::MetadataError;
 use ringlog_metrics::loggers;
 use ringlog_metrics::loggers::{LEVELS, Loggers, ROOT};
@@ -15,7 +15,10 @@ pub(crate) fn alter(resource: &ResourceChange, validate_only: bool) -> Result<()
     check_form(resource)?;
     resource.name.as_ref().map_err(|why| invalid(why))?;
     let mut loggers = loggers::lock().ok_or_else(|| invalid("This process has no loggers."))?;
-    let levels = resource.changes.iter().map(|change| new_level(&loggers, change));
+    let levels = resource
+        .changes
+        .iter()
+        .map(|(name, op, value)| new_level(&loggers, name, *op, value.as_deref()));
     let levels: Vec<_> = levels.collect::<Result<_, _>>()?;
     if validate_only {
         return Ok(());
@@ -31,7 +34,9 @@ pub(crate) fn alter(resource: &ResourceChange, validate_only: bool) -> Result<()
 /// The level that a change gives its logger. `None` takes the logger's own level away.
 fn new_level(
     loggers: &Loggers,
-    (name, op, value): &Change,
+    name: &str,
+    op: Op,
+    value: Option<&str>,
 ) -> Result<Option<LevelFilter>, MetadataError> {
     let refuse = |code, text: &str| Err((code, text.to_string()));
     match op {
@@ -46,7 +51,7 @@ fn new_level(
             refuse(ErrorCode::InvalidRequest, "The level of the root logger cannot be deleted.")
         }
         Op::Delete => Ok(None),
-        Op::Set => match LEVELS.iter().find(|(level, _)| Some(*level) == value.as_deref()) {
+        Op::Set => match LEVELS.iter().find(|(level, _)| Some(*level) == value) {
             Some((_, level)) => Ok(Some(*level)),
             None => {
                 let levels = LEVELS.map(|(level, _)| level).join(", ");

@@ -19,8 +19,8 @@ pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
 }
 
 fn matching(quotas: &Quotas, filter: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
-    if let Err(error) = check_filter(&filter.components) {
-        return refusal(error);
+    if let Err((code, text)) = check_filter(&filter.components) {
+        return refusal(code, text);
     }
     let found = quotas.entities().filter(|(entity, _)| is_match(entity, filter));
     let entries = found.map(|(entity, values)| {
@@ -34,7 +34,7 @@ fn matching(quotas: &Quotas, filter: &DescribeClientQuotasRequest) -> DescribeCl
     DescribeClientQuotasResponse { entries: Some(entries.collect()), ..Default::default() }
 }
 
-fn refusal((error_code, text): QuotaError) -> DescribeClientQuotasResponse {
+fn refusal(error_code: ErrorCode, text: &str) -> DescribeClientQuotasResponse {
     let error_message = Some(text.into());
     DescribeClientQuotasResponse { throttle_time_ms: 0, error_code, error_message, entries: None }
 }

@@ -81,7 +81,8 @@ impl<'a> Call<'a> {
         node: &'a mut ControllerNode,
         policy: Policy<'a>,
         node_users: &'a dyn Fn() -> NodeUsers,
-        (now_ms, wall_ms): (i64, i64),
+        now_ms: i64,
+        wall_ms: i64,
         new_uuid: fn() -> Uuid,
     ) -> Call<'a> {
         Call { node, policy, node_users, now_ms, wall_ms, new_uuid, alive: None, suspect: None }

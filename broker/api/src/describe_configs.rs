@@ -171,7 +171,8 @@ fn entries_of(
             .map_err(invalid)?;
             let loggers = ringlog_metrics::loggers::lock();
             let all = loggers.iter().flat_map(|loggers| loggers.all());
-            Ok(all.filter(|(name, _)| wanted.has(name)).map(logger).collect())
+            let asked = all.filter(|(name, _)| wanted.has(name));
+            Ok(asked.map(|(name, level)| logger(name, level)).collect())
         }
         RESOURCE_CLIENT_METRICS if name.is_empty() => {
             Err(invalid("Client metrics subscription name must not be empty".into()))
@@ -220,7 +221,7 @@ fn told(
 }
 
 /// A logger and its level, as a setting.
-fn logger((name, level): (&str, &str)) -> Entry {
+fn logger(name: &str, level: &str) -> Entry {
     Entry {
         name: name.into(),
         value: Some(level.into()),

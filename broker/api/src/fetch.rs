@@ -401,7 +401,8 @@ fn fetch(entry: usize, from: TopicPartition, view: &PartitionView) -> PartitionF
 /// The reply, with the records spliced in and not copied.
 pub fn reply(
     to: ReplyTo,
-    (error, session): (ErrorCode, i32),
+    error: ErrorCode,
+    session: i32,
     isolation: Isolation,
     topics: &[(Arc<TopicName>, usize)],
     results: Vec<Fetched>,

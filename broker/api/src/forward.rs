@@ -74,7 +74,8 @@ pub fn handle(request: &Request<'_>) -> Outcome {
 /// reply from the controller's response, or from the error that explains why there is none.
 pub fn call<R: Message>(
     request: &Request<'_>,
-    (api, version): (&'static Api, i16),
+    api: &'static Api,
+    version: i16,
     body: &impl Message,
     respond: impl FnOnce(&World, Result<R, (ErrorCode, String)>) -> Reply<Slice> + 'static,
 ) -> Outcome {
@@ -83,7 +84,7 @@ pub fn call<R: Message>(
     let mut wrapped = wrap(&Request { api, version, body: &bytes, ..*request });
     wrapped.bytes += request.body.len();
     let after = move |world: &World, _: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
-        Outcome::Reply(respond(world, decoded((api, version), result)))
+        Outcome::Reply(respond(world, decoded(api, version, result)))
     };
     Outcome::Forward(Box::new(wrapped), Box::new(after))
 }
@@ -108,8 +109,8 @@ pub fn create_on_first_use<R: Message>(
 ) -> Outcome {
     let to = request.reply_to();
     let create = CreateTopicsRequest { topics, ..Default::default() };
-    let api = (&create_topics::API, CREATE_TOPICS_VERSION);
-    let mut outcome = call(request, api, &create, move |world, result| {
+    let api = &create_topics::API;
+    let mut outcome = call(request, api, CREATE_TOPICS_VERSION, &create, move |world, result| {
         let created = result.map(|it: CreateTopicsResponse| it.topics).unwrap_or_default();
         to.answer(&respond(world, created))
     });
@@ -129,7 +130,7 @@ pub fn for_streams_group(creation: TopicCreation) -> Wrapped {
     CreateTopicsRequest { topics, ..Default::default() }.write(version, &mut body);
     let client_id = Some(client_id.as_str());
     let header = RequestHeader { key: api.key, version, correlation_id: 0, client_id };
-    wrap_parts((api, header), &body, &subject.principal, subject.host)
+    wrap_parts(api, header, &body, &subject.principal, subject.host)
 }
 
 /// The request with which the broker creates a topic for its own use, with its own rights.
@@ -148,7 +149,7 @@ pub fn for_broker(topic: CreatableTopic) -> Wrapped {
 /// The topics that [`for_streams_group`] or [`for_broker`] asked for by these `names` and that do
 /// not exist now, each with the reason.
 pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, Failure>) -> Vec<(String, String)> {
-    match decoded::<CreateTopicsResponse>((&create_topics::API, CREATE_TOPICS_VERSION), result) {
+    match decoded::<CreateTopicsResponse>(&create_topics::API, CREATE_TOPICS_VERSION, result) {
         Ok(response) => (response.topics.into_iter())
             .filter(|it| ![ErrorCode::None, ErrorCode::TopicAlreadyExists].contains(&it.error_code))
             .map(|it| (it.name, it.error_message.unwrap_or_else(|| it.error_code.to_string())))
@@ -159,7 +160,8 @@ pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, Failure>) -> Vec<
 
 /// The controller's response, or the error that explains why there is none.
 fn decoded<R: Message>(
-    (api, version): (&'static Api, i16),
+    api: &'static Api,
+    version: i16,
     result: Result<Vec<u8>, Failure>,
 ) -> Result<R, (ErrorCode, String)> {
     let decode = |response: Vec<u8>| {
@@ -173,11 +175,12 @@ fn decoded<R: Message>(
 fn wrap(request: &Request<'_>) -> Wrapped {
     let &Request { api, version, correlation_id, client_id, .. } = request;
     let header = RequestHeader { key: api.key, version, correlation_id, client_id };
-    wrap_parts((api, header), request.body, request.principal, request.peer)
+    wrap_parts(api, header, request.body, request.principal, request.peer)
 }
 
 fn wrap_parts(
-    (api, header): (&Api, RequestHeader<'_>),
+    api: &Api,
+    header: RequestHeader<'_>,
     body: &[u8],
     principal: &Principal,
     peer: IpAddr,

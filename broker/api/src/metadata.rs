@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use ringlog_metadata::access::Operation::{Create, Describe};
 use ringlog_metadata::access::Resource;
+use ringlog_metadata::image::TopicImage;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::names;
 use ringlog_wire::Uuid;
@@ -21,9 +22,8 @@ use ringlog_wire::api::metadata::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, ReplyTo, Request, View, find_coordinator, forward};
+use super::{Outcome, ReplyTo, Request, View, World, find_coordinator, forward};
 use crate::forward::Creator;
-use crate::view::Visible;
 
 /// The most topics that one request may auto-create. Further topics are reported as unknown until
 /// the client retries.
@@ -157,7 +157,7 @@ fn answer(
             });
             fresh.map(|asked| one(view, to, asked, refused)).collect()
         }
-        _ => view.topics_from("").map(|topic| describe(to, topic)).collect(),
+        _ => view.topics_from("").map(|(world, topic)| describe(to, world, topic)).collect(),
     };
     if body.include_topic_authorized_operations {
         // As in Kafka, unknown topic names get operations too, since they could be created.
@@ -197,21 +197,21 @@ fn one(
     };
     if !asked.topic_id.is_zero() {
         return match view.topic_with_id(Describe, asked.topic_id) {
-            Ok(topic) => describe(to, topic),
+            Ok((world, topic)) => describe(to, world, topic),
             Err(code) => MetadataResponseTopic { name: None, ..unknown(code) },
         };
     }
     let name = asked.name.as_deref().unwrap_or_default();
     match (view.topic(name), refused.get(name)) {
         (Err(code), _) => MetadataResponseTopic { is_internal: false, ..unknown(code) },
-        (Ok(Some(topic)), _) => describe(to, topic),
+        (Ok(Some((world, topic))), _) => describe(to, world, topic),
         (Ok(None), Some(code)) => unknown(*code),
         _ if names::check_topic_name(name).is_err() => unknown(ErrorCode::InvalidTopicException),
         _ => unknown(ErrorCode::UnknownTopicOrPartition),
     }
 }
 
-fn describe(to: ReplyTo, (world, topic): Visible<'_>) -> MetadataResponseTopic {
+fn describe(to: ReplyTo, world: &World, topic: &TopicImage) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter().map(|(index, partition)| {
         let (leader_id, error_code) = match partition.leader {
             -1 => (-1, ErrorCode::LeaderNotAvailable),

@@ -25,7 +25,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetDeleteRequ
     request.call_coordinator(view, Delete, &id, subrequest, |answer| match answer {
         Ok(mut response) => {
             if response.error_code.is_none() {
-                response.topics.extend(forbidden.into_iter().map(refused));
+                let topics = forbidden.into_iter().map(|(topic, code)| refused(topic, code));
+                response.topics.extend(topics);
             }
             response
         }
@@ -33,9 +34,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetDeleteRequ
     })
 }
 
-fn refused(
-    (topic, error_code): (OffsetDeleteRequestTopic, ErrorCode),
-) -> OffsetDeleteResponseTopic {
+fn refused(topic: OffsetDeleteRequestTopic, error_code: ErrorCode) -> OffsetDeleteResponseTopic {
     let indexes = topic.partitions.iter().map(|it| it.partition_index);
     let partitions = indexes
         .map(|partition_index| OffsetDeleteResponsePartition { partition_index, error_code });

@@ -131,7 +131,7 @@ pub fn parse(world: &World, request: &Request<'_>) -> Result<ShareRequest, Outco
         return Err(Outcome::too_many_partitions(request.api));
     }
     check(world, request, &body)
-        .map_err(|refusal| Outcome::Reply(refuse(request.reply_to(), refusal)))?;
+        .map_err(|(code, message)| Outcome::Reply(refuse(request.reply_to(), code, message)))?;
     let at_least_0 = |number: i32| usize::try_from(number).unwrap_or(0);
     let bytes_left = at_least_0(body.max_bytes).min(world.config.defaults.fetch_max_bytes as usize);
     let is_exact = body.share_acquire_mode == share_fetch::ACQUIRE_RECORD_LIMIT;
@@ -280,7 +280,7 @@ pub fn shard_of(
 }
 
 /// The reply to a request that has failed as a whole.
-pub fn refuse(to: ReplyTo, (error_code, message): Refusal) -> Reply<Slice> {
+pub fn refuse(to: ReplyTo, error_code: ErrorCode, message: &'static str) -> Reply<Slice> {
     let error_message = message_or_null(message).map(String::from);
     if *to.api == share_fetch::API {
         to.answer(&ShareFetchResponse { error_code, error_message, ..Default::default() })

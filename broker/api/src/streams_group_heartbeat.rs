@@ -21,21 +21,21 @@ const REQUEST_BYTES_MAX: usize = 2 << 20;
 pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
     if request.body.len() > REQUEST_BYTES_MAX {
         let message = format!("The heartbeat has more than {REQUEST_BYTES_MAX} bytes.");
-        let refusal = refused((ErrorCode::InvalidRequest, Some(message)));
+        let refusal = refused(ErrorCode::InvalidRequest, Some(message));
         return Outcome::Reply(request.reply_to().answer(&refusal));
     }
     let body = match StreamsGroupHeartbeatRequest::decode(request.version, request.body) {
         Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    if let Err(refusal) = admit(view, &body) {
-        return Outcome::Reply(request.reply_to().answer(&refused(refusal)));
+    if let Err((code, message)) = admit(view, &body) {
+        return Outcome::Reply(request.reply_to().answer(&refused(code, message)));
     }
     let id = body.group_id.clone();
     let subject = Subject { principal: request.principal.clone(), host: request.peer };
     let subrequest = Box::new(Heartbeat { client: request.client(view), subject, request: body });
     request.call_coordinator(view, Read, &id, subrequest, |answer| {
-        answer.unwrap_or_else(|code| refused((code, None)))
+        answer.unwrap_or_else(|code| refused(code, None))
     })
 }
 
@@ -54,7 +54,7 @@ fn admit(view: &View<'_>, body: &StreamsGroupHeartbeatRequest) -> Result<(), Ref
     topology::topic_names(sent).into_iter().try_for_each(|it| check(Describe, Resource::topic(it)))
 }
 
-fn refused((error_code, error_message): Refusal) -> StreamsGroupHeartbeatResponse {
+fn refused(error_code: ErrorCode, error_message: Option<String>) -> StreamsGroupHeartbeatResponse {
     let status = Some(Vec::new());
     StreamsGroupHeartbeatResponse { error_code, error_message, status, ..Default::default() }
 }

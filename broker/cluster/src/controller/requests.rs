@@ -116,8 +116,7 @@ impl Requests {
                 let acls = &Arc::clone(&node.image().acls);
                 let policy = Policy { authorizer, acls, audit: &self.audit };
                 let users = || self.inbound.logins.node_users(|conn| self.inbound.is_node(conn));
-                let mut call =
-                    Call::new(node, policy, &users, (now_ms, core.wall_ms()), random_uuid);
+                let mut call = Call::new(node, policy, &users, now_ms, core.wall_ms(), random_uuid);
                 let answer = if self.inbound.trusted.contains(&frame.conn) {
                     run(&mut call, &request)
                 } else {

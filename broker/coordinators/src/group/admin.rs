@@ -121,10 +121,12 @@ impl Groups {
             let is_subscribed = group.any().reads(&topic.name);
             let mut partitions = Vec::new();
             for at in topic.partitions.iter().map(|asked| asked.partition_index) {
-                let error_code = match (0..count).contains(&at) {
-                    false => ErrorCode::UnknownTopicOrPartition,
-                    true if is_subscribed => ErrorCode::GroupSubscribedToTopic,
-                    true => ErrorCode::None,
+                let error_code = if !(0..count).contains(&at) {
+                    ErrorCode::UnknownTopicOrPartition
+                } else if is_subscribed {
+                    ErrorCode::GroupSubscribedToTopic
+                } else {
+                    ErrorCode::None
                 };
                 let has_offset = self.offsets.get(group_id, &topic.name, at).is_some()
                     || self.offsets.is_open(group_id, &topic.name, at);

@@ -60,7 +60,13 @@ pub(crate) trait AnyGroup {
     /// Checks that the client may commit to this group.
     fn check_commit(&self, who: Committer) -> Result<(), ErrorCode>;
     /// Checks that the client may commit this partition of the topic with this name and id.
-    fn check_commit_of(&self, _: Committer, _: (&str, Uuid), _: i32) -> Result<(), ErrorCode> {
+    fn check_commit_of(
+        &self,
+        _who: Committer,
+        _topic: &str,
+        _topic_id: Uuid,
+        _partition: i32,
+    ) -> Result<(), ErrorCode> {
         Ok(())
     }
     /// Checks that the client may fetch offsets. `epoch` is -1 for a classic-protocol member.

@@ -71,7 +71,8 @@ impl Groups {
     pub(super) fn commit(
         &mut self,
         now_ms: i64,
-        (to, version): (Ticket, i16),
+        to: Ticket,
+        version: i16,
         request: OffsetCommitRequest,
         topics: &dyn TopicsView,
         out: &mut Output,
@@ -125,7 +126,8 @@ impl Groups {
     pub(super) fn txn_commit(
         &mut self,
         now_ms: i64,
-        (to, version): (Ticket, i16),
+        to: Ticket,
+        version: i16,
         request: TxnOffsetCommitRequest,
         topics: &dyn TopicsView,
         out: &mut Output,
@@ -280,8 +282,12 @@ impl Groups {
             return Err(ErrorCode::OffsetMetadataTooLarge);
         }
         if let Some(group) = self.groups.get(context.group_id) {
-            let topic = (topic.name.as_str(), topic.known_id);
-            let checked = group.any().check_commit_of(context.who, topic, asked.partition);
+            let checked = group.any().check_commit_of(
+                context.who,
+                &topic.name,
+                topic.known_id,
+                asked.partition,
+            );
             checked.map_err(|error| error_for_client(context.who, error))?;
         }
         // Store the id even for a commit by name, to tell this topic from a later one of that name.

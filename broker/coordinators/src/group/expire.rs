@@ -136,7 +136,7 @@ impl Groups {
                 });
                 let open = self.offsets.is_open(id, topic, *at);
                 let deleted = self.sweep.topics.get(&**topic).is_some_and(|deleted| {
-                    deleted.has(committed) && self.is_pending_of(deleted, (id, topic, *at))
+                    deleted.has(committed) && self.is_pending_of(deleted, id, topic, *at)
                 });
                 if (expired && !open) || deleted {
                     tombstones.push(records::offset(id, topic, *at, None));
@@ -167,7 +167,7 @@ impl Groups {
 
     /// Whether all pending transactional offsets of a partition belong to deleted topics. A
     /// tombstone removes all of them, so none is written if any belongs to a live topic.
-    fn is_pending_of(&self, deleted: &Deleted, (id, topic, at): (&str, &str, i32)) -> bool {
+    fn is_pending_of(&self, deleted: &Deleted, id: &str, topic: &str, at: i32) -> bool {
         self.offsets.pending(id, topic, at).all(|committed| deleted.has(committed))
     }
 
@@ -178,7 +178,7 @@ impl Groups {
             let Some(deleted) = self.sweep.topics.get(&**topic) else { continue };
             for at in partitions.keys() {
                 let only = self.offsets.get(id, topic, *at).is_none();
-                if only && self.is_pending_of(deleted, (id, topic, *at)) {
+                if only && self.is_pending_of(deleted, id, topic, *at) {
                     tombstones.push(records::offset(id, topic, *at, None));
                 }
             }

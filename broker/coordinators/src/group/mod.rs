@@ -200,10 +200,10 @@ impl Groups {
             }
             Event::Streams(event) => self.streams_step(now, event, &mut out),
             Event::Commit(to, Commit { version, request }) => {
-                self.commit(now_ms, (to, version), request, topics, &mut out);
+                self.commit(now_ms, to, version, request, topics, &mut out);
             }
             Event::TxnCommit(to, TxnCommit { version, request }) => {
-                self.txn_commit(now_ms, (to, version), request, topics, &mut out);
+                self.txn_commit(now_ms, to, version, request, topics, &mut out);
             }
             Event::Fetch(to, Fetch { version, require_stable, group }) => {
                 let response = self.fetch(version, require_stable, group, topics);

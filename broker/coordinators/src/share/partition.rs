@@ -338,8 +338,10 @@ impl SharePartition {
     pub fn acquire(
         &mut self,
         turn: &mut Turn<'_>,
-        (holder, demand): (&Holder, &mut Demand),
-        (from, batches): (i64, impl Iterator<Item = LogBatch>),
+        holder: &Holder,
+        demand: &mut Demand,
+        from: i64,
+        batches: impl Iterator<Item = LogBatch>,
         acquired: &mut Vec<Acquired>,
     ) {
         let mut next = from;

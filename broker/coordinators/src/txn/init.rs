@@ -75,7 +75,7 @@ impl Transactions {
             // The producer may already know its next id or epoch.
             return Err(ErrorCode::ConcurrentTransactions);
         }
-        if !expected.is_none_or(|expected| holds(&before, expected)) {
+        if !expected.is_none_or(|(id, epoch)| holds(&before, id, epoch)) {
             return Err(ErrorCode::ProducerFenced);
         }
         match before.state {
@@ -115,7 +115,7 @@ impl Transactions {
 }
 
 /// Whether the claimed producer id is valid for this transactional id. The epoch is checked later.
-fn holds(transaction: &Transaction, (producer_id, producer_epoch): (i64, i16)) -> bool {
+fn holds(transaction: &Transaction, producer_id: i64, producer_epoch: i16) -> bool {
     transaction.producer_epoch == NO_PRODUCER_EPOCH
         || transaction.producer_id == producer_id
         // The epochs were used up, and the response with the new producer id was lost.

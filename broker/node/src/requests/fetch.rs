@@ -283,7 +283,7 @@ fn plan(
 /// Answers a fetch without any topics.
 fn reply_empty(cx: &mut Context<'_>, to: ReplyTo, error: ErrorCode, session: i32) {
     let isolation = Isolation::Uncommitted;
-    let reply = fetch::reply(to, (error, session), isolation, &[], Vec::new(), cx.world);
+    let reply = fetch::reply(to, error, session, isolation, &[], Vec::new(), cx.world);
     cx.reply(to, reply);
 }
 
@@ -934,8 +934,7 @@ impl Fetches {
         };
         let gone = session == 0 && matches!(pending.reader, Reader::Session(_));
         let error = if gone { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None };
-        let reply =
-            fetch::reply(to, (error, session), pending.isolation, &topics, results, cx.world);
+        let reply = fetch::reply(to, error, session, pending.isolation, &topics, results, cx.world);
         cx.reply(to, reply);
     }
 

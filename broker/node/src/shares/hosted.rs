@@ -318,7 +318,7 @@ impl Hosted {
             let batches = batches(&fetched, from, *budget, &mut is_cut);
             let ran = self.run(cx, tally, |machine, turn| {
                 let demand = &mut budget.demand;
-                machine.acquire(turn, (holder, demand), (from, batches), &mut portion.acquired);
+                machine.acquire(turn, holder, demand, from, batches, &mut portion.acquired);
             });
             if ran.is_none() {
                 break;

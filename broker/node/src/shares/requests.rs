@@ -139,7 +139,7 @@ impl ShareRequests {
             Err(code @ ErrorCode::ShareSessionLimitReached) => {
                 pending.refusal = Some((code, "The broker has no room for this share session."));
             }
-            Err(code) => return cx.reply(pending.to, share_fetch::refuse(pending.to, (code, ""))),
+            Err(code) => return cx.reply(pending.to, share_fetch::refuse(pending.to, code, "")),
         }
         if pending.fetch.as_ref().is_some_and(|it| it.budget.is_satisfied()) {
             // This fetch waits only for the backlog, and needs the time to read it.
@@ -251,7 +251,7 @@ impl ShareRequests {
         let results = entries.into_iter().filter(|entry| entry.is_listed || has_news(entry));
         let results: Vec<_> = results.map(|entry| entry.result).collect();
         let reply = match refusal {
-            Some(refusal) => share_fetch::refuse(to, refusal),
+            Some((code, message)) => share_fetch::refuse(to, code, message),
             None => share_fetch::reply(to, cx.world, lock_ms, &results),
         };
         cx.reply(to, reply);

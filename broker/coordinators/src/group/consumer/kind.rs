@@ -35,7 +35,8 @@ impl AnyGroup for ConsumerGroup {
     fn check_commit_of(
         &self,
         who: Committer,
-        (_, topic): (&str, Uuid),
+        _: &str,
+        topic: Uuid,
         partition: i32,
     ) -> Result<(), ErrorCode> {
         self.check_holder(who, |member| member.held_since(topic, partition))

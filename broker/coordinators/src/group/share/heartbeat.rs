@@ -90,7 +90,7 @@ impl ShareGroup {
             self.update_epoch(now, &before.metadata.topics, &metadata.topics, &mut change);
         let is_fresh = self.is_target_fresh(now.now_ms, settings.assignment_interval_ms);
         let computed = (self.target_epoch < epoch && !is_fresh)
-            .then(|| self.update_target(now, epoch, (id, &metadata.topics), &mut change));
+            .then(|| self.update_target(now, epoch, id, &metadata.topics, &mut change));
         let (target_epoch, target) = match &computed {
             Some(target) => (epoch, Some(target)),
             None => (self.target_epoch, self.target.get(id)),
@@ -196,7 +196,8 @@ impl ShareGroup {
         &self,
         now: Now<'_>,
         epoch: i32,
-        (id, topics): (&str, &BTreeSet<String>),
+        id: &str,
+        topics: &BTreeSet<String>,
         change: &mut Change,
     ) -> Partitions {
         let others = self.members.iter().filter(|(other, _)| *other != id);

@@ -160,7 +160,7 @@ impl StreamsGroup {
         let mut epoch = self.target_epoch;
         let mut own = None;
         if step.delay.is_none() && epoch < group_epoch {
-            let mut targets = self.changed_targets(at, &layout.configured, (member_id, process_id));
+            let mut targets = self.changed_targets(at, &layout.configured, member_id, process_id);
             for (id, target) in &targets {
                 step.added += Streams::target_bytes(id, target);
                 step.freed += self.target.get(id).map_or(0, |old| Streams::target_bytes(id, old));

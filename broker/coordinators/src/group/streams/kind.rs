@@ -38,7 +38,8 @@ impl AnyGroup for StreamsGroup {
     fn check_commit_of(
         &self,
         who: Committer,
-        (topic, _): (&str, Uuid),
+        topic: &str,
+        _: Uuid,
         partition: i32,
     ) -> Result<(), ErrorCode> {
         let task = |subtopology| Task { role: Role::Active, subtopology, partition };

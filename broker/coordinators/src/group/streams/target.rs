@@ -107,7 +107,8 @@ impl StreamsGroup {
         &self,
         at: &Context<'_>,
         configured: &Configured,
-        (sender, process_id): (&str, &str),
+        sender: &str,
+        process_id: &str,
     ) -> BTreeMap<String, Target> {
         let mut processes: BTreeMap<&str, &str> =
             self.members.iter().map(|(id, it)| (&**id, &*it.metadata.process_id)).collect();

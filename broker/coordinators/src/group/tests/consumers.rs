@@ -300,7 +300,7 @@ fn rule_41_producers_commit_for_members_of_consumer_groups() {
         ("old epoch, owned", 5, "one", 2, "a", NONE),
         ("unknown member", 5, "who", 2, "a", ErrorCode::UnknownMemberId),
     ] {
-        let told = bench.commit_in_transaction(version, (member_id, generation_id), topic, 0);
+        let told = bench.commit_in_transaction(version, member_id, generation_id, topic, 0);
         assert_eq!(told, code, "{case}");
     }
 }

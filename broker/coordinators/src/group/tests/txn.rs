@@ -172,7 +172,8 @@ impl Bench {
     pub fn commit_in_transaction(
         &mut self,
         version: i16,
-        (id, epoch): (&str, i32),
+        id: &str,
+        epoch: i32,
         topic: &str,
         partition: i32,
     ) -> ErrorCode {

@@ -178,7 +178,7 @@ impl World {
         (key, request)
     }
 
-    fn ask(&mut self, (key, request): (ShareKey, StateRequest)) {
+    fn ask(&mut self, key: ShareKey, request: StateRequest) {
         let has_topic = self.bench.topics.with_id(key.topic).is_some();
         let expected = expect(&mut self.model, &key, has_topic, &request);
         let response = self.bench.ask(&key, request.clone()).map_err(|error| error.code);
@@ -258,12 +258,12 @@ impl World {
                 self.replicate(count);
             }
             120..145 if !self.sent.is_empty() => {
-                let again = self.sent[self.random.usize(..self.sent.len())].clone();
-                self.ask(again);
+                let (key, request) = self.sent[self.random.usize(..self.sent.len())].clone();
+                self.ask(key, request);
             }
             _ => {
-                let request = self.draw_request();
-                self.ask(request);
+                let (key, request) = self.draw_request();
+                self.ask(key, request);
             }
         }
     }

@@ -118,7 +118,7 @@ fn init(state_epoch: i32, start_offset: i64) -> StateRequest {
 }
 
 /// A write with the state epoch and the leader epoch.
-fn write((state_epoch, leader_epoch): (i32, i32), start: i64, new: &[StateBatch]) -> StateRequest {
+fn write(state_epoch: i32, leader_epoch: i32, start: i64, new: &[StateBatch]) -> StateRequest {
     let start_offset = start;
     let delivery_complete_count = new.len() as i32;
     let batches = new.to_vec();
@@ -172,14 +172,14 @@ fn refusals_come_in_kafkas_order() {
         (100, Delete, UnknownTopicOrPartition),
         (100, init(0, 0), UnknownTopicOrPartition),
         (100, Read { leader_epoch: 0 }, InvalidRequest),
-        (1, write((5, 3), 0, &[]), InvalidRequest),
+        (1, write(5, 3, 0, &[]), InvalidRequest),
         (1, Delete, OK),
         (0, init(4, 0), FencedStateEpoch),
         (0, Read { leader_epoch: 2 }, FencedLeaderEpoch),
         (0, Read { leader_epoch: -1 }, OK),
-        (0, write((4, 2), 0, &[]), FencedLeaderEpoch),
-        (0, write((4, 3), 0, &[]), FencedStateEpoch),
-        (0, write((6, 3), 0, &[]), FencedStateEpoch),
+        (0, write(4, 2, 0, &[]), FencedLeaderEpoch),
+        (0, write(4, 3, 0, &[]), FencedStateEpoch),
+        (0, write(6, 3, 0, &[]), FencedStateEpoch),
     ] {
         assert_eq!(bench.code(&key(partition), request.clone()), code, "{request:?}");
     }
@@ -192,8 +192,8 @@ fn refusals_come_in_kafkas_order() {
 fn a_late_write_does_not_move_the_start_offset_back() {
     let mut bench = Bench::new(500);
     bench.code(&key(0), init(1, 0));
-    bench.code(&key(0), write((1, 0), 10, &[]));
-    assert_eq!(bench.code(&key(0), write((1, 0), 5, &[batch(5, 11, AVAILABLE, 1)])), OK);
+    bench.code(&key(0), write(1, 0, 10, &[]));
+    assert_eq!(bench.code(&key(0), write(1, 0, 5, &[batch(5, 11, AVAILABLE, 1)])), OK);
     bench.load(0);
     let summary = bench.ask(&key(0), Summary).unwrap();
     assert_eq!((summary.start_offset, summary.delivery_complete_count), (10, 0));
@@ -217,7 +217,7 @@ fn snapshots_let_the_log_be_pruned_and_an_idle_log_stops_growing() {
     bench.code(&key(0), init(1, 0));
     bench.code(&key(1), init(1, 0));
     for start in 1..8 {
-        bench.code(&key(1), write((1, 0), start, &[]));
+        bench.code(&key(1), write(1, 0, start, &[]));
     }
     assert_eq!(bench.kinds(), "SSuuSuuSu");
     assert_eq!(bench.wait(INTERVAL_MS), Some(0), "no snapshot has been idle for an interval");
@@ -247,7 +247,7 @@ fn cold_snapshots_are_written_in_batches_of_bounded_size() {
     let mut bench = Bench::new(500);
     for partition in 0..5 {
         bench.code(&key(partition), init(1, 0));
-        bench.code(&key(partition), write((1, 0), 0, &scattered(0, 10_000)));
+        bench.code(&key(partition), write(1, 0, 0, &scattered(0, 10_000)));
     }
     bench.load(0);
     bench.now_ms += INTERVAL_MS;
@@ -265,13 +265,13 @@ fn without_memory_a_share_partition_still_makes_progress() {
     bench.machine.meter.memory.set_limit(100_000);
     bench.machine.meter.resize(&key(0).group, 0, 90_000 - weight(&key(0), 0));
     assert_eq!(bench.code(&key(1), init(1, 0)), CoordinatorNotAvailable);
-    assert_eq!(bench.code(&key(0), write((1, 0), 0, &scattered(0, 100))), OK);
+    assert_eq!(bench.code(&key(0), write(1, 0, 0, &scattered(0, 100))), OK);
     assert_eq!(bench.code(&key(0), init(1, 0)), OK);
     bench.machine.meter.resize(&key(0).group, 90_000 - weight(&key(0), 0), 0);
     bench.machine.meter.memory.set_limit(0);
-    assert_eq!(bench.code(&key(0), write((1, 0), 0, &scattered(0, BATCHES_RESERVED))), OK);
-    assert_eq!(bench.code(&key(0), write((1, 0), 0, &scattered(900, 1))), CoordinatorNotAvailable);
-    assert_eq!(bench.code(&key(0), write((1, 0), 1, &scattered(900, 1))), OK);
+    assert_eq!(bench.code(&key(0), write(1, 0, 0, &scattered(0, BATCHES_RESERVED))), OK);
+    assert_eq!(bench.code(&key(0), write(1, 0, 0, &scattered(900, 1))), CoordinatorNotAvailable);
+    assert_eq!(bench.code(&key(0), write(1, 0, 1, &scattered(900, 1))), OK);
     assert_eq!(bench.machine.bytes(), weight(&key(0), 0));
 }
 
@@ -280,8 +280,8 @@ fn the_largest_snapshot_fits_into_a_batch_of_an_apache_broker() {
     let mut bench = Bench::new(0);
     let key = ShareKey { group: "g".repeat(32_767).into(), ..key(0) };
     bench.code(&key, init(1, 0));
-    assert_eq!(bench.code(&key, write((1, 0), 0, &scattered(2, BATCHES_MAX))), OK);
-    assert_eq!(bench.code(&key, write((1, 0), 0, &scattered(0, 1))), UnknownServerError);
+    assert_eq!(bench.code(&key, write(1, 0, 0, &scattered(2, BATCHES_MAX))), OK);
+    assert_eq!(bench.code(&key, write(1, 0, 0, &scattered(0, 1))), UnknownServerError);
     let mut key_bytes = Vec::new();
     let mut value = Vec::new();
     bench.log[1].encode(&mut key_bytes, &mut value);

@@ -32,12 +32,12 @@ impl Queue {
         let from = self.machine.next_offset(&self.settings)?;
         let size = self.batch_offsets;
         let batch = |at| LogBatch { offsets: at * size..(at + 1) * size, is_deliverable: true };
-        let read = (from, (from / size..self.log_end / size).map(batch));
+        let batches = (from / size..self.log_end / size).map(batch);
         let mut turn = Turn { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
         let holder = Holder { member: "m".into(), session: 1 };
         let mut acquired = Vec::new();
         let demand = &mut Demand { records, is_exact, range_records: i64::MAX };
-        self.machine.acquire(&mut turn, (&holder, demand), read, &mut acquired);
+        self.machine.acquire(&mut turn, &holder, demand, from, batches, &mut acquired);
         assert!(acquired.is_sorted_by(|a, b| a.offsets.end == b.offsets.start), "{acquired:?}");
         Some(acquired.first()?.offsets.start..acquired.last()?.offsets.end)
     }

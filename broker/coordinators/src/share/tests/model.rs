@@ -148,7 +148,8 @@ impl Model {
     /// Applies an acknowledgement that is allowed.
     pub fn acknowledge(
         &mut self,
-        (offsets, verdict): &Acknowledgement,
+        offsets: &Range<i64>,
+        verdict: Verdict,
         settings: &ShareSettings,
         now_ms: i64,
     ) {
@@ -164,7 +165,7 @@ impl Model {
                 (Verdict::Renew, Some((_, until_ms))) => {
                     *until_ms = now_ms + i64::from(settings.record_lock_duration_ms);
                 }
-                _ => self.end_delivery(offset, *verdict != Verdict::Release, settings),
+                _ => self.end_delivery(offset, verdict != Verdict::Release, settings),
             }
         }
     }
@@ -196,7 +197,7 @@ impl Model {
     }
 
     /// The member is told that this acknowledgement has succeeded. Checks S4.
-    pub fn confirm(&mut self, (offsets, verdict): &Acknowledgement) {
+    pub fn confirm(&mut self, offsets: &Range<i64>, verdict: Verdict) {
         if matches!(verdict, Verdict::Release | Verdict::Renew) {
             return;
         }

@@ -164,8 +164,8 @@ impl World {
         }
         let ended = leader.machine.end_write(succeeds);
         for (_, all) in leader.unconfirmed.extract_if(.., |(write, _)| *write <= ended) {
-            for it in all.iter().filter(|_| succeeds) {
-                self.model.confirm(it);
+            for (offsets, verdict) in all.iter().filter(|_| succeeds) {
+                self.model.confirm(offsets, *verdict);
             }
         }
     }
@@ -216,8 +216,8 @@ impl World {
         let mut acquired = Vec::new();
         let flights = self.run(|machine, turn| {
             let before = machine.in_flight();
-            let read = (from, batches.iter().cloned());
-            machine.acquire(turn, (&holder, &mut { asked }), read, &mut acquired);
+            let read = batches.iter().cloned();
+            machine.acquire(turn, &holder, &mut { asked }, from, read, &mut acquired);
             (before.end, machine.in_flight())
         });
         let (new_from, in_flight) = flights.expect("there is a leader");
@@ -227,7 +227,7 @@ impl World {
             self.model.deliver(it, &holder, until_ms);
         }
         let full_at = in_flight.start + self.settings.partition_max_record_locks as i64;
-        check_amount(&acquired, &batches, asked, (new_from, full_at));
+        check_amount(&acquired, &batches, asked, new_from, full_at);
         self.model.follow(in_flight, self.log.start);
         match acquired.last() {
             Some(last) => {
@@ -282,11 +282,13 @@ impl World {
         let is_allowed = self.model.allows(&id, &all, &self.settings);
         assert_eq!(result.is_ok(), is_allowed, "S1: {all:?} of {id} get {result:?}");
         let Ok(write) = result else { return };
-        for it in &all {
-            self.model.acknowledge(it, &self.settings, self.now_ms);
+        for (offsets, verdict) in &all {
+            self.model.acknowledge(offsets, *verdict, &self.settings, self.now_ms);
         }
         if leader.machine.is_stored(write) {
-            all.iter().for_each(|it| self.model.confirm(it))
+            for (offsets, verdict) in &all {
+                self.model.confirm(offsets, *verdict);
+            }
         } else {
             leader.unconfirmed.push((write, all))
         }
@@ -392,7 +394,8 @@ fn check_amount(
     acquired: &[Acquired],
     batches: &[LogBatch],
     asked: Demand,
-    (new_from, full_at): (i64, i64),
+    new_from: i64,
+    full_at: i64,
 ) {
     assert!(acquired.is_sorted_by(|a, b| a.offsets.end <= b.offsets.start), "{acquired:?}");
     let mut previous_batch = None;

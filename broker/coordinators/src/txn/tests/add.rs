@@ -20,19 +20,19 @@ fn rule_33_partitions_are_added_by_request() {
         (State::CompleteCommit, begins),
         (State::CompleteAbort, begins),
     ];
-    check(&table, at, |fixture| fixture.add(3, (PID, 5), &[("a", 0)]));
+    check(&table, at, |fixture| fixture.add(3, producer(PID, 5), &[("a", 0)]));
     let more = "t: Ongoing 100/5 [a-0 a-1 b-7] v0; AddPartitions a-0:NONE a-1:NONE b-7:NONE";
     let wanted = [("b", 7), ("a", 1), ("a", 0), ("a", 1)];
-    assert_eq!(Fixture::of(at(State::Ongoing)).add(3, (PID, 5), &wanted), more);
+    assert_eq!(Fixture::of(at(State::Ongoing)).add(3, producer(PID, 5), &wanted), more);
 }
 
 #[test]
 fn rule_33_who_is_not_the_producer_adds_nothing() {
     for state in ALL {
         for (claim, code) in [
-            ((PID + 1, 5), "INVALID_PRODUCER_ID_MAPPING"),
-            ((PID, 4), "PRODUCER_FENCED"),
-            ((PID, 6), "PRODUCER_FENCED"),
+            (producer(PID + 1, 5), "INVALID_PRODUCER_ID_MAPPING"),
+            (producer(PID, 4), "PRODUCER_FENCED"),
+            (producer(PID, 6), "PRODUCER_FENCED"),
         ] {
             let mut fixture = Fixture::of(at(state));
             let told = fixture.add(3, claim, &[("a", 0)]);
@@ -44,9 +44,9 @@ fn rule_33_who_is_not_the_producer_adds_nothing() {
             assert_eq!(told, format!("Verify a-0:{code}"), "{state:?}");
         }
     }
-    let told = Fixture::new().add(3, (PID, 5), &[("a", 0)]);
+    let told = Fixture::new().add(3, producer(PID, 5), &[("a", 0)]);
     assert_eq!(told, "AddPartitions a-0:INVALID_PRODUCER_ID_MAPPING");
-    let mut request = adding(3, (PID, 5), &[("a", 0)], false);
+    let mut request = adding(3, producer(PID, 5), &[("a", 0)], false);
     request.transaction.transactional_id.clear();
     let told = Fixture::new().step(Event::AddPartitions(TICKET, request));
     assert_eq!(told, "AddPartitions a-0:INVALID_REQUEST");
@@ -64,9 +64,9 @@ fn rule_33_a_leader_looks_whether_its_partition_was_added() {
         (State::CompleteCommit, absent),
         (State::CompleteAbort, absent),
     ];
-    check(&table, at, |fixture| fixture.verify((PID, 5), &[("a", 0), ("a", 1)], false));
+    check(&table, at, |fixture| fixture.verify(producer(PID, 5), &[("a", 0), ("a", 1)], false));
     let by_request = |fixture: &mut Fixture| {
-        let request = adding(4, (PID, 5), &[("a", 0), ("a", 1)], true);
+        let request = adding(4, producer(PID, 5), &[("a", 0), ("a", 1)], true);
         let told = fixture.step(Event::AddPartitions(TICKET, request));
         told.replace("AddPartitions", "Verify")
     };
@@ -85,28 +85,28 @@ fn rule_34_a_leader_adds_its_partition() {
         (State::CompleteCommit, begins),
         (State::CompleteAbort, begins),
     ];
-    check(&table, second, |fixture| fixture.verify((PID, 5), &[("a", 0)], true));
-    let told = Fixture::of(at(State::Empty)).add(4, (PID, 5), &[("a", 0)]);
+    check(&table, second, |fixture| fixture.verify(producer(PID, 5), &[("a", 0)], true));
+    let told = Fixture::of(at(State::Empty)).add(4, producer(PID, 5), &[("a", 0)]);
     assert_eq!(told, "t: Ongoing 100/5 [a-0] v2; AddPartitions a-0:NONE");
 }
 
 #[test]
 fn rule_34_a_leader_that_came_early_waits_for_the_markers() {
     let mut fixture = Fixture::of(second(State::Ongoing));
-    fixture.end(5, (PID, 5), true);
-    assert_eq!(fixture.verify((PID, 6), &[("b", 0), ("b", 1)], true), "");
-    let told = fixture.written((PID, 6), ("a", 0), ErrorCode::None);
+    fixture.end(5, producer(PID, 5), true);
+    assert_eq!(fixture.verify(producer(PID, 6), &[("b", 0), ("b", 1)], true), "");
+    let told = fixture.written(producer(PID, 6), "a", 0, ErrorCode::None);
     let goes_on = "t: CompleteCommit 100/6 [] v2; t: Ongoing 100/6 [b-0 b-1] v2; \
                    Verify b-0:NONE b-1:NONE";
     assert_eq!(told, goes_on);
     // A waiting request times out.
-    fixture.end(5, (PID, 6), true);
-    assert_eq!(fixture.verify((PID, 7), &[("b", 0)], true), "");
+    fixture.end(5, producer(PID, 6), true);
+    assert_eq!(fixture.verify(producer(PID, 7), &[("b", 0)], true), "");
     let before_ms = fixture.now_ms;
     assert_eq!(fixture.ring(), "Verify b-0:CONCURRENT_TRANSACTIONS");
     assert_eq!(fixture.now_ms, before_ms + 100, "add.partitions.to.txn.retry.backoff.max.ms");
     // Unloading the partition returns the waiting requests.
-    fixture.verify((PID, 7), &[("b", 0)], true);
+    fixture.verify(producer(PID, 7), &[("b", 0)], true);
     assert_eq!(fixture.machine.unload(), [TICKET]);
     assert!(fixture.machine.is_empty());
     assert_eq!(fixture.machine.next_deadline_ms(), None);
@@ -116,10 +116,10 @@ fn rule_34_a_leader_that_came_early_waits_for_the_markers() {
 fn rule_34_the_new_id_waits_too() {
     let ongoing = Transaction { producer_epoch: i16::MAX - 1, ..second(State::Ongoing) };
     let mut fixture = Fixture::of(ongoing);
-    let ends = fixture.end(5, (PID, i16::MAX - 1), true);
+    let ends = fixture.end(5, producer(PID, i16::MAX - 1), true);
     assert!(ends.ends_with("EndTxn NONE 200/0"), "{ends}");
-    assert_eq!(fixture.verify((200, 0), &[("b", 0)], true), "");
-    let told = fixture.written((PID, i16::MAX), ("a", 0), ErrorCode::None);
+    assert_eq!(fixture.verify(producer(200, 0), &[("b", 0)], true), "");
+    let told = fixture.written(producer(PID, i16::MAX), "a", 0, ErrorCode::None);
     let goes_on = "t: CompleteCommit 200/0 [] v2 before 100; t: Ongoing 200/0 [b-0] v2; \
                    Verify b-0:NONE";
     assert_eq!(told, goes_on);
@@ -128,7 +128,7 @@ fn rule_34_the_new_id_waits_too() {
 #[test]
 fn rule_37_one_bad_partition_and_none_is_added() {
     let mut fixture = Fixture::of(at(State::Empty));
-    let request = adding(3, (PID, 5), &[("a", 0), ("a", 1), ("b", 0)], false);
+    let request = adding(3, producer(PID, 5), &[("a", 0), ("a", 1), ("b", 0)], false);
     let refused = Refused::from([
         ("a".to_owned(), [(1, ErrorCode::UnknownTopicOrPartition)].into()),
         ("b".to_owned(), [(0, ErrorCode::TopicAuthorizationFailed)].into()),
@@ -147,7 +147,7 @@ fn rule_37_many_bad_partitions_take_no_time() {
     let name = "a".repeat(i16::MAX as usize);
     let indexes = 0..100_000;
     let mut fixture = Fixture::of(at(State::Empty));
-    let mut request = adding(3, (PID, 5), &[], false);
+    let mut request = adding(3, producer(PID, 5), &[], false);
     let AddPartitions { transaction, refused, .. } = &mut request;
     let partitions = indexes.clone().collect();
     transaction.topics = vec![AddPartitionsToTxnTopic { name: name.clone(), partitions }];
@@ -182,17 +182,25 @@ fn rule_40_a_groups_offsets_are_a_partition_of_the_transaction() {
         (State::CompleteCommit, begins),
         (State::CompleteAbort, begins),
     ];
-    check(&table, at, |fixture| fixture.add_offsets(3, (PID, 5)));
+    check(&table, at, |fixture| fixture.add_offsets(3, producer(PID, 5)));
     // The offsets partition gets a marker like any other, after a commit, an abort or a timeout.
     let all = "[__consumer_offsets-12 a-0]";
     let mut fixture = Fixture::of(at(State::Ongoing));
-    fixture.add_offsets(3, (PID, 5));
-    assert!(fixture.end(4, (PID, 5), true).contains(&format!("markers commit t 100/5 v0 {all}")));
+    fixture.add_offsets(3, producer(PID, 5));
+    assert!(
+        fixture
+            .end(4, producer(PID, 5), true)
+            .contains(&format!("markers commit t 100/5 v0 {all}"))
+    );
     let mut fixture = Fixture::of(at(State::Ongoing));
-    fixture.add_offsets(3, (PID, 5));
-    assert!(fixture.end(4, (PID, 5), false).contains(&format!("markers abort t 100/5 v0 {all}")));
+    fixture.add_offsets(3, producer(PID, 5));
+    assert!(
+        fixture
+            .end(4, producer(PID, 5), false)
+            .contains(&format!("markers abort t 100/5 v0 {all}"))
+    );
     let mut fixture = Fixture::of(at(State::Ongoing));
-    fixture.add_offsets(3, (PID, 5));
+    fixture.add_offsets(3, producer(PID, 5));
     assert!(fixture.ring().contains(&format!("markers abort t 100/6 v2 {all}")));
 }
 
@@ -200,8 +208,8 @@ fn rule_40_a_groups_offsets_are_a_partition_of_the_transaction() {
 fn rule_42_old_clients_know_no_producer_fenced() {
     for (version, code) in [(1, "INVALID_PRODUCER_EPOCH"), (2, "PRODUCER_FENCED")] {
         let mut fixture = Fixture::of(at(State::Empty));
-        let told = fixture.add(version, (PID, 4), &[("a", 0)]);
+        let told = fixture.add(version, producer(PID, 4), &[("a", 0)]);
         assert_eq!(told, format!("AddPartitions a-0:{code}"));
-        assert_eq!(fixture.add_offsets(version, (PID, 4)), format!("AddOffsets {code}"));
+        assert_eq!(fixture.add_offsets(version, producer(PID, 4)), format!("AddOffsets {code}"));
     }
 }

@@ -91,15 +91,15 @@ fn rule_32_the_client_that_waited_gets_the_epoch_after_the_abort() {
     let mut fixture = Fixture::of(at(State::Ongoing));
     fixture.init(5, None);
     assert_eq!(fixture.init(5, None), "InitProducerId CONCURRENT_TRANSACTIONS -1/-1");
-    let done = fixture.written((PID, 6), ("a", 0), ErrorCode::None);
+    let done = fixture.written(producer(PID, 6), "a", 0, ErrorCode::None);
     assert_eq!(done, "t: CompleteAbort 100/6 [] v2");
     assert_eq!(fixture.init(5, None), "t: Empty 100/7 [] v2; InitProducerId NONE 100/7");
     // Every request of the previous instance is fenced.
     assert_eq!(fixture.init(5, Some((PID, 5))), "InitProducerId PRODUCER_FENCED -1/-1");
-    assert_eq!(fixture.end(5, (PID, 5), true), "EndTxn PRODUCER_FENCED -1/-1");
-    assert_eq!(fixture.end(4, (PID, 5), true), "EndTxn PRODUCER_FENCED -1/-1");
-    assert_eq!(fixture.add(3, (PID, 5), &[("a", 0)]), "AddPartitions a-0:PRODUCER_FENCED");
-    assert_eq!(fixture.verify((PID, 5), &[("a", 0)], true), "Verify a-0:PRODUCER_FENCED");
+    assert_eq!(fixture.end(5, producer(PID, 5), true), "EndTxn PRODUCER_FENCED -1/-1");
+    assert_eq!(fixture.end(4, producer(PID, 5), true), "EndTxn PRODUCER_FENCED -1/-1");
+    assert_eq!(fixture.add(3, producer(PID, 5), &[("a", 0)]), "AddPartitions a-0:PRODUCER_FENCED");
+    assert_eq!(fixture.verify(producer(PID, 5), &[("a", 0)], true), "Verify a-0:PRODUCER_FENCED");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn rule_32_a_fenced_instance_leaves_the_transaction_of_the_next_alone() {
         assert_eq!(fixture.init(5, Some(stale)), fenced, "{stale:?}");
     }
     let ends = "t: PrepareCommit 100/6 [a-0] v2; markers commit t 100/6 v2 [a-0]";
-    assert!(fixture.end(5, (PID, 5), true).starts_with(ends));
+    assert!(fixture.end(5, producer(PID, 5), true).starts_with(ends));
 }
 
 #[test]
@@ -179,10 +179,10 @@ fn rule_32_a_fence_at_the_last_epoch_rotates_the_id() {
                   markers abort t 100/32767 v2 [a-0]; \
                   InitProducerId CONCURRENT_TRANSACTIONS -1/-1";
     assert_eq!(fixture.init(5, None), aborts);
-    let done = fixture.written((PID, i16::MAX), ("a", 0), ErrorCode::None);
+    let done = fixture.written(producer(PID, i16::MAX), "a", 0, ErrorCode::None);
     assert_eq!(done, "t: CompleteAbort 200/0 [] v2 before 100");
     // The aborted producer sends a late request, and receives the new id and epoch.
-    assert_eq!(fixture.end(5, (PID, i16::MAX - 1), false), "EndTxn NONE 200/0");
+    assert_eq!(fixture.end(5, producer(PID, i16::MAX - 1), false), "EndTxn NONE 200/0");
     let goes_on = "t: Empty 200/0 [] v2; InitProducerId NONE 200/0";
     assert_eq!(fixture.init(5, Some((PID, i16::MAX - 1))), goes_on);
 }

@@ -35,7 +35,7 @@ fn a_coordinator_that_is_full_takes_no_new_id() {
 fn the_bytes_of_the_state_are_bounded() {
     let mut fixture = Fixture::of(at(State::Empty));
     fixture.machine.meter.memory.set_limit(100_000);
-    let told = fixture.add(3, (PID, 5), &[(&"x".repeat(120_000), 0)]);
+    let told = fixture.add(3, producer(PID, 5), &[(&"x".repeat(120_000), 0)]);
     assert!(told.ends_with("-0:COORDINATOR_NOT_AVAILABLE"), "{told}");
     let mut is_served = |id: String| {
         let request = InitProducerIdRequest {
@@ -51,7 +51,10 @@ fn the_bytes_of_the_state_are_bounded() {
     let served = (0..1000).filter(|id| is_served(format!("t{id:049}"))).count();
     assert!((600..620).contains(&served), "{served} ids of 50 bytes fill 90 % of the limit");
     assert!(is_served(format!("t{:049}", 0)) && is_served("other-1".into()));
-    assert!(fixture.add(3, (PID, 5), &[("c", 0)]).ends_with("c-0:NONE"), "a known id goes on");
+    assert!(
+        fixture.add(3, producer(PID, 5), &[("c", 0)]).ends_with("c-0:NONE"),
+        "a known id goes on"
+    );
 }
 
 #[test]
@@ -59,22 +62,22 @@ fn a_transaction_has_so_many_partitions_and_no_more() {
     let wanted: Vec<(&str, i32)> =
         (0..=PARTITIONS_PER_TRANSACTION_MAX as i32).map(|index| ("a", index)).collect();
     let mut fixture = Fixture::of(at(State::Empty));
-    let told = fixture.verify((PID, 5), &wanted, true);
+    let told = fixture.verify(producer(PID, 5), &wanted, true);
     assert!(told.starts_with("Verify a-0:TRANSACTION_ABORTABLE a-1:TRANSACTION_ABORTABLE"));
-    let told = fixture.add(3, (PID, 5), &wanted);
+    let told = fixture.add(3, producer(PID, 5), &wanted);
     assert!(told.starts_with("AddPartitions a-0:UNKNOWN_SERVER_ERROR"));
-    let told = fixture.add(3, (PID, 5), &wanted[1..]);
+    let told = fixture.add(3, producer(PID, 5), &wanted[1..]);
     assert!(told.ends_with("a-50000:NONE"));
-    assert_eq!(fixture.add_offsets(3, (PID, 5)), "AddOffsets UNKNOWN_SERVER_ERROR");
+    assert_eq!(fixture.add_offsets(3, producer(PID, 5)), "AddOffsets UNKNOWN_SERVER_ERROR");
 }
 
 #[test]
 fn so_many_wait_for_the_markers_and_no_more() {
     let mut fixture = Fixture::of(second(State::PrepareCommit));
     for _ in 0..PARKED_PER_TRANSACTION_MAX {
-        assert_eq!(fixture.verify((PID, 5), &[("a", 0)], true), "");
+        assert_eq!(fixture.verify(producer(PID, 5), &[("a", 0)], true), "");
     }
-    let told = fixture.verify((PID, 5), &[("a", 0)], true);
+    let told = fixture.verify(producer(PID, 5), &[("a", 0)], true);
     assert_eq!(told, "Verify a-0:CONCURRENT_TRANSACTIONS");
     assert_eq!(fixture.machine.unload().len(), PARKED_PER_TRANSACTION_MAX);
 }

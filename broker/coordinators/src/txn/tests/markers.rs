@@ -7,8 +7,8 @@ use super::*;
 /// A committed transaction of three partitions whose markers are in flight.
 fn committed() -> Fixture {
     let mut fixture = Fixture::of(second(State::Ongoing));
-    fixture.verify((PID, 5), &[("a", 1), ("b", 0)], true);
-    let told = fixture.end(5, (PID, 5), true);
+    fixture.verify(producer(PID, 5), &[("a", 1), ("b", 0)], true);
+    let told = fixture.end(5, producer(PID, 5), true);
     assert!(told.contains("markers commit t 100/6 v2 [a-0 a-1 b-0]"), "{told}");
     fixture
 }
@@ -17,12 +17,12 @@ fn committed() -> Fixture {
 fn rule_35_every_partition_answers_before_it_is_complete() {
     let mut fixture = committed();
     assert_eq!(fixture.machine.next_deadline_ms(), None, "there is nothing to do but wait");
-    assert_eq!(fixture.written((PID, 6), ("a", 1), ErrorCode::None), "");
-    assert_eq!(fixture.written((PID, 6), ("a", 1), ErrorCode::None), "", "told twice");
-    assert_eq!(fixture.written((PID, 6), ("a", 0), ErrorCode::None), "");
-    let done = fixture.written((PID, 6), ("b", 0), ErrorCode::None);
+    assert_eq!(fixture.written(producer(PID, 6), "a", 1, ErrorCode::None), "");
+    assert_eq!(fixture.written(producer(PID, 6), "a", 1, ErrorCode::None), "", "told twice");
+    assert_eq!(fixture.written(producer(PID, 6), "a", 0, ErrorCode::None), "");
+    let done = fixture.written(producer(PID, 6), "b", 0, ErrorCode::None);
     assert_eq!(done, "t: CompleteCommit 100/6 [] v2");
-    assert_eq!(fixture.written((PID, 6), ("b", 0), ErrorCode::None), "", "it is over");
+    assert_eq!(fixture.written(producer(PID, 6), "b", 0, ErrorCode::None), "", "it is over");
 }
 
 #[test]
@@ -36,18 +36,18 @@ fn rule_35_what_failed_is_tried_again_until_it_is_written() {
         ErrorCode::KafkaStorageError,
         ErrorCode::UnknownServerError,
     ] {
-        assert_eq!(fixture.written((PID, 6), ("a", 0), code), "");
-        assert_eq!(fixture.written((PID, 6), ("b", 0), code), "");
+        assert_eq!(fixture.written(producer(PID, 6), "a", 0, code), "");
+        assert_eq!(fixture.written(producer(PID, 6), "b", 0, code), "");
         let before_ms = fixture.now_ms;
         assert_eq!(fixture.ring(), "markers commit t 100/6 v2 [a-0 b-0]", "{code}");
         assert_eq!(fixture.now_ms, before_ms + 50);
         assert_eq!(fixture.machine.next_deadline_ms(), None);
     }
-    fixture.written((PID, 6), ("a", 0), ErrorCode::None);
-    fixture.written((PID, 6), ("b", 0), ErrorCode::RequestTimedOut);
-    fixture.written((PID, 6), ("a", 1), ErrorCode::None);
+    fixture.written(producer(PID, 6), "a", 0, ErrorCode::None);
+    fixture.written(producer(PID, 6), "b", 0, ErrorCode::RequestTimedOut);
+    fixture.written(producer(PID, 6), "a", 1, ErrorCode::None);
     assert_eq!(fixture.ring(), "markers commit t 100/6 v2 [b-0]");
-    let done = fixture.written((PID, 6), ("b", 0), ErrorCode::None);
+    let done = fixture.written(producer(PID, 6), "b", 0, ErrorCode::None);
     assert_eq!(done, "t: CompleteCommit 100/6 [] v2");
 }
 
@@ -59,9 +59,9 @@ fn rule_35_what_can_never_be_written_counts_as_done() {
         ErrorCode::UnsupportedVersion,
     ] {
         let mut fixture = committed();
-        fixture.written((PID, 6), ("a", 0), ErrorCode::None);
-        fixture.written((PID, 6), ("a", 1), ErrorCode::None);
-        let done = fixture.written((PID, 6), ("b", 0), code);
+        fixture.written(producer(PID, 6), "a", 0, ErrorCode::None);
+        fixture.written(producer(PID, 6), "a", 1, ErrorCode::None);
+        let done = fixture.written(producer(PID, 6), "b", 0, code);
         assert_eq!(done, "t: CompleteCommit 100/6 [] v2", "{code}");
     }
 }
@@ -69,10 +69,10 @@ fn rule_35_what_can_never_be_written_counts_as_done() {
 #[test]
 fn rule_35_a_marker_that_is_fenced_is_tried_again() {
     let mut fixture = committed();
-    fixture.written((PID, 6), ("a", 0), ErrorCode::None);
-    fixture.written((PID, 6), ("a", 1), ErrorCode::None);
+    fixture.written(producer(PID, 6), "a", 0, ErrorCode::None);
+    fixture.written(producer(PID, 6), "a", 1, ErrorCode::None);
     let fenced = ErrorCode::TransactionCoordinatorFenced;
-    assert_eq!(fixture.written((PID, 6), ("b", 0), fenced), "");
+    assert_eq!(fixture.written(producer(PID, 6), "b", 0, fenced), "");
     assert!(fixture.machine.next_deadline_ms().is_some());
     assert_eq!(fixture.init(5, None), "InitProducerId CONCURRENT_TRANSACTIONS -1/-1");
 }
@@ -80,39 +80,39 @@ fn rule_35_a_marker_that_is_fenced_is_tried_again() {
 #[test]
 fn a_partition_whose_topic_is_gone_needs_no_marker() {
     let mut fixture = committed();
-    fixture.written((PID, 6), ("b", 0), ErrorCode::None);
+    fixture.written(producer(PID, 6), "b", 0, ErrorCode::None);
     let topics = vec!["a".to_owned(), "c".to_owned()];
     let done = fixture.step(Event::TopicsDeleted { topics });
     assert_eq!(done, "t: CompleteCommit 100/6 [] v2");
     // No deletion was announced, so the first failure may come from a shard with stale metadata.
     let mut fixture = committed();
-    fixture.written((PID, 6), ("b", 0), ErrorCode::None);
-    fixture.written((PID, 6), ("a", 0), ErrorCode::None);
+    fixture.written(producer(PID, 6), "b", 0, ErrorCode::None);
+    fixture.written(producer(PID, 6), "a", 0, ErrorCode::None);
     let unknown = ErrorCode::UnknownTopicOrPartition;
-    assert_eq!(fixture.written((PID, 6), ("a", 1), unknown), "");
+    assert_eq!(fixture.written(producer(PID, 6), "a", 1, unknown), "");
     assert_eq!(fixture.ring(), "markers commit t 100/6 v2 [a-1]");
-    assert_eq!(fixture.written((PID, 6), ("a", 1), ErrorCode::RequestTimedOut), "");
+    assert_eq!(fixture.written(producer(PID, 6), "a", 1, ErrorCode::RequestTimedOut), "");
     assert_eq!(fixture.ring(), "markers commit t 100/6 v2 [a-1]");
-    assert_eq!(fixture.written((PID, 6), ("a", 1), unknown), "", "not twice in a row");
+    assert_eq!(fixture.written(producer(PID, 6), "a", 1, unknown), "", "not twice in a row");
     assert_eq!(fixture.ring(), "markers commit t 100/6 v2 [a-1]");
-    let done = fixture.written((PID, 6), ("a", 1), unknown);
+    let done = fixture.written(producer(PID, 6), "a", 1, unknown);
     assert_eq!(done, "t: CompleteCommit 100/6 [] v2");
 }
 
 #[test]
 fn markers_of_another_transaction_say_nothing() {
     let mut fixture = committed();
-    for claim in [(PID, 5), (PID, 7), (PID + 1, 6)] {
-        for at in [("a", 0), ("a", 1), ("b", 0)] {
-            assert_eq!(fixture.written(claim, at, ErrorCode::None), "", "{claim:?}");
+    for claim in [producer(PID, 5), producer(PID, 7), producer(PID + 1, 6)] {
+        for (topic, index) in [("a", 0), ("a", 1), ("b", 0)] {
+            assert_eq!(fixture.written(claim, topic, index, ErrorCode::None), "", "{claim:?}");
         }
     }
     // Results of the previous coordinator's markers do not count.
-    for at in [("a", 0), ("a", 1), ("b", 0)] {
-        assert_eq!(fixture.written_by(6, (PID, 6), at, ErrorCode::None), "");
+    for (topic, index) in [("a", 0), ("a", 1), ("b", 0)] {
+        assert_eq!(fixture.written_by(6, producer(PID, 6), topic, index, ErrorCode::None), "");
     }
-    assert_eq!(fixture.written((PID, 6), ("c", 0), ErrorCode::None), "");
-    assert_eq!(Fixture::new().written((PID, 6), ("a", 0), ErrorCode::None), "");
+    assert_eq!(fixture.written(producer(PID, 6), "c", 0, ErrorCode::None), "");
+    assert_eq!(Fixture::new().written(producer(PID, 6), "a", 0, ErrorCode::None), "");
     assert_eq!(fixture.init(5, None), "InitProducerId CONCURRENT_TRANSACTIONS -1/-1");
 }
 

@@ -43,6 +43,17 @@ const ALL: [State; 6] = [
     State::CompleteAbort,
 ];
 
+/// The id and the epoch that a request claims.
+#[derive(Clone, Copy, Debug)]
+struct Producer {
+    id: i64,
+    epoch: i16,
+}
+
+fn producer(id: i64, epoch: i16) -> Producer {
+    Producer { id, epoch }
+}
+
 /// A coordinator under test, with its clock and its supply of producer ids.
 struct Fixture {
     machine: Transactions,
@@ -140,61 +151,68 @@ impl Fixture {
         ))
     }
 
-    fn add(&mut self, version: i16, claim: (i64, i16), wanted: &[(&str, i32)]) -> String {
-        self.step(Event::AddPartitions(TICKET, adding(version, claim, wanted, false)))
+    fn add(&mut self, version: i16, producer: Producer, wanted: &[(&str, i32)]) -> String {
+        self.step(Event::AddPartitions(TICKET, adding(version, producer, wanted, false)))
     }
 
-    fn add_offsets(&mut self, version: i16, claim: (i64, i16)) -> String {
+    fn add_offsets(&mut self, version: i16, producer: Producer) -> String {
         let request = AddOffsetsToTxnRequest {
             transactional_id: "t".to_owned(),
-            producer_id: claim.0,
-            producer_epoch: claim.1,
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
             group_id: "g".to_owned(),
         };
         self.step(Event::AddOffsets(TICKET, AddOffsets { version, request, offsets_partition: 12 }))
     }
 
-    fn end(&mut self, version: i16, claim: (i64, i16), committed: bool) -> String {
+    fn end(&mut self, version: i16, producer: Producer, committed: bool) -> String {
         let request = EndTxnRequest {
             transactional_id: "t".to_owned(),
-            producer_id: claim.0,
-            producer_epoch: claim.1,
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
             committed,
         };
         self.step(Event::EndTxn(TICKET, EndTxn { version, request }))
     }
 
-    fn verify(&mut self, claim: (i64, i16), wanted: &[(&str, i32)], add: bool) -> String {
+    fn verify(&mut self, producer: Producer, wanted: &[(&str, i32)], add: bool) -> String {
         self.step(Event::Verify(
             TICKET,
             Verify {
                 transactional_id: "t".to_owned(),
-                producer_id: claim.0,
-                producer_epoch: claim.1,
+                producer_id: producer.id,
+                producer_epoch: producer.epoch,
                 partitions: owned(wanted),
                 add,
             },
         ))
     }
 
-    fn written(&mut self, claim: (i64, i16), at: (&str, i32), result: ErrorCode) -> String {
-        self.written_by(7, claim, at, result)
+    fn written(
+        &mut self,
+        producer: Producer,
+        topic: &str,
+        partition: i32,
+        result: ErrorCode,
+    ) -> String {
+        self.written_by(7, producer, topic, partition, result)
     }
 
     fn written_by(
         &mut self,
         coordinator_epoch: i32,
-        claim: (i64, i16),
-        at: (&str, i32),
+        producer: Producer,
+        topic: &str,
+        partition: i32,
         result: ErrorCode,
     ) -> String {
         self.step(Event::MarkerWritten(MarkerWritten {
             transactional_id: "t".to_owned(),
-            producer_id: claim.0,
-            producer_epoch: claim.1,
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
             coordinator_epoch,
-            topic: at.0.to_owned(),
-            partition: at.1,
+            topic: topic.to_owned(),
+            partition,
             result,
         }))
     }
@@ -206,7 +224,7 @@ fn owned(partitions: &[(&str, i32)]) -> Vec<(String, i32)> {
 
 fn adding(
     version: i16,
-    claim: (i64, i16),
+    producer: Producer,
     wanted: &[(&str, i32)],
     verify_only: bool,
 ) -> AddPartitions {
@@ -216,8 +234,8 @@ fn adding(
     };
     let transaction = AddPartitionsToTxnTransaction {
         transactional_id: "t".to_owned(),
-        producer_id: claim.0,
-        producer_epoch: claim.1,
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
         verify_only,
         topics: wanted.iter().map(topic).collect(),
     };

@@ -22,7 +22,7 @@ fn describe(fixture: &mut Fixture, id: &str) -> TransactionState {
 #[test]
 fn rule_43_a_transaction_is_described() {
     let mut fixture = Fixture::of(second(State::Ongoing));
-    fixture.verify((PID, 5), &[("a", 4), ("b", 0)], true);
+    fixture.verify(producer(PID, 5), &[("a", 4), ("b", 0)], true);
     let topic = |topic: &str, partitions: &[i32]| TopicData {
         topic: topic.to_owned(),
         partitions: partitions.to_vec(),
@@ -38,8 +38,8 @@ fn rule_43_a_transaction_is_described() {
         topics: vec![topic("a", &[0, 4]), topic("b", &[0])],
     };
     assert_eq!(describe(&mut fixture, "t"), ongoing);
-    fixture.end(5, (PID, 5), true);
-    fixture.written((PID, 6), ("a", 4), ErrorCode::None);
+    fixture.end(5, producer(PID, 5), true);
+    fixture.written(producer(PID, 6), "a", 4, ErrorCode::None);
     let prepared = TransactionState {
         transaction_state: "PrepareCommit".to_owned(),
         producer_epoch: 6,

@@ -12,10 +12,10 @@ fn rule_42_a_transaction_that_is_not_ended_is_aborted() {
     // The abort happens at the first check after the timeout. Checks run every 10 seconds.
     assert_eq!(fixture.now_ms, START_MS + 70_000);
     // In transaction version 2, the producer may continue with the epoch that the abort set.
-    assert_eq!(fixture.end(5, (PID, 5), true), "EndTxn CONCURRENT_TRANSACTIONS -1/-1");
-    fixture.written((PID, 6), ("a", 0), ErrorCode::None);
-    assert_eq!(fixture.end(5, (PID, 5), true), "EndTxn INVALID_TXN_STATE -1/-1");
-    assert_eq!(fixture.end(5, (PID, 5), false), "EndTxn NONE 100/6");
+    assert_eq!(fixture.end(5, producer(PID, 5), true), "EndTxn CONCURRENT_TRANSACTIONS -1/-1");
+    fixture.written(producer(PID, 6), "a", 0, ErrorCode::None);
+    assert_eq!(fixture.end(5, producer(PID, 5), true), "EndTxn INVALID_TXN_STATE -1/-1");
+    assert_eq!(fixture.end(5, producer(PID, 5), false), "EndTxn NONE 100/6");
     let goes_on = "t: Empty 100/6 [] v2; InitProducerId NONE 100/6";
     assert_eq!(fixture.init(5, Some((PID, 5))), goes_on);
 }
@@ -30,8 +30,11 @@ fn rule_42_a_client_of_the_first_version_is_shut_out_by_the_timeout() {
             "t: PrepareAbort 100/6 [a-0] v{version}; markers abort t 100/6 v{version} [a-0]"
         );
         assert_eq!(fixture.ring(), aborts);
-        assert_eq!(fixture.end(4, (PID, 5), true), "EndTxn PRODUCER_FENCED -1/-1");
-        assert_eq!(fixture.add(3, (PID, 5), &[("a", 0)]), "AddPartitions a-0:PRODUCER_FENCED");
+        assert_eq!(fixture.end(4, producer(PID, 5), true), "EndTxn PRODUCER_FENCED -1/-1");
+        assert_eq!(
+            fixture.add(3, producer(PID, 5), &[("a", 0)]),
+            "AddPartitions a-0:PRODUCER_FENCED"
+        );
     }
 }
 
@@ -39,14 +42,14 @@ fn rule_42_a_client_of_the_first_version_is_shut_out_by_the_timeout() {
 fn rule_42_the_timeout_counts_from_the_first_partition() {
     let mut fixture = Fixture::of(at(State::Empty));
     fixture.now_ms += 30_000;
-    fixture.add(3, (PID, 5), &[("a", 0)]);
+    fixture.add(3, producer(PID, 5), &[("a", 0)]);
     fixture.now_ms += 30_000;
-    fixture.add(3, (PID, 5), &[("a", 1)]);
+    fixture.add(3, producer(PID, 5), &[("a", 1)]);
     assert_eq!(fixture.machine.next_deadline_ms(), Some(START_MS + 100_000));
     // The transaction can still be committed just before the check that would abort it.
     fixture.now_ms = START_MS + 99_999;
     assert_eq!(fixture.ring_now(), "");
-    assert!(fixture.end(4, (PID, 5), true).ends_with("EndTxn NONE -1/-1"));
+    assert!(fixture.end(4, producer(PID, 5), true).ends_with("EndTxn NONE -1/-1"));
 }
 
 #[test]
@@ -85,7 +88,7 @@ fn rule_42_an_idle_id_is_forgotten() {
         assert!(fixture.machine.is_empty());
         assert_eq!(fixture.machine.next_deadline_ms(), None);
         let unknown = "EndTxn INVALID_PRODUCER_ID_MAPPING -1/-1";
-        assert_eq!(fixture.end(4, (PID, 5), true), unknown);
+        assert_eq!(fixture.end(4, producer(PID, 5), true), unknown);
         assert_eq!(fixture.init(5, None), "t: Empty 200/0 [] v0; InitProducerId NONE 200/0");
     }
     for state in [State::PrepareCommit, State::PrepareAbort] {

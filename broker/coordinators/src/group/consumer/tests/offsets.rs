@@ -43,7 +43,7 @@ fn rule_75_commits_are_checked_against_epochs() {
     for (member, partition, result) in [("m", 0, Ok(())), ("m", 2, stale), ("n", 2, stale)] {
         let behind = who(member, 2, false, 9);
         assert_eq!(group.check_commit(behind), Ok(()));
-        assert_eq!(group.check_commit_of(behind, ("a", topic), partition), result, "{member}");
+        assert_eq!(group.check_commit_of(behind, "a", topic, partition), result, "{member}");
     }
     assert_eq!(group.members["n"].held_since(topic, 2), Some(3));
 }

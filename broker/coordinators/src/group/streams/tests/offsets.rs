@@ -6,11 +6,9 @@ use super::*;
 use crate::group::Filters;
 use crate::group::tests::{ask, asks, commit_of, consumers};
 
-const NOBODY: (&str, i32) = ("", -1);
-
 impl Fixture {
     /// Commits offset 7 in topic `a`, or in `b` if `partition` is -1.
-    fn commit(&mut self, version: i16, (id, epoch): (&str, i32), partition: i32) -> ErrorCode {
+    fn commit(&mut self, version: i16, id: &str, epoch: i32, partition: i32) -> ErrorCode {
         let request = commit_of(id, epoch, if partition < 0 { "b" } else { "a" }, partition.max(0));
         self.0.commit(version, request)[0].1
     }
@@ -34,21 +32,23 @@ fn a_member_commits_with_an_old_epoch_only_what_it_has_held_since() {
     let kept = all[0].active()[0];
     let lost = all[1].active()[0];
     use ErrorCode::{IllegalGeneration, StaleMemberEpoch, UnknownMemberId};
-    for (who, partition, plain, transactional) in [
-        (("x", 3), lost, ErrorCode::None, ErrorCode::None),
-        (("x", 2), kept, ErrorCode::None, ErrorCode::None),
-        (("x", 2), lost, StaleMemberEpoch, IllegalGeneration),
-        (("y", 2), lost, StaleMemberEpoch, IllegalGeneration),
-        (("x", 4), kept, StaleMemberEpoch, IllegalGeneration),
-        (("z", 3), kept, UnknownMemberId, UnknownMemberId),
-        (NOBODY, kept, UnknownMemberId, ErrorCode::None),
+    for (id, epoch, partition, plain, transactional) in [
+        ("x", 3, lost, ErrorCode::None, ErrorCode::None),
+        ("x", 2, kept, ErrorCode::None, ErrorCode::None),
+        ("x", 2, lost, StaleMemberEpoch, IllegalGeneration),
+        ("y", 2, lost, StaleMemberEpoch, IllegalGeneration),
+        ("x", 4, kept, StaleMemberEpoch, IllegalGeneration),
+        ("z", 3, kept, UnknownMemberId, UnknownMemberId),
+        ("", -1, kept, UnknownMemberId, ErrorCode::None),
     ] {
-        let codes =
-            (bench.commit(9, who, partition), bench.commit_in_transaction(5, who, "a", partition));
-        assert_eq!(codes, (plain, transactional), "{who:?} {partition}");
+        let codes = (
+            bench.commit(9, id, epoch, partition),
+            bench.commit_in_transaction(5, id, epoch, "a", partition),
+        );
+        assert_eq!(codes, (plain, transactional), "{id:?} {epoch} {partition}");
     }
-    assert_eq!(bench.commit(9, ("x", 2), -1), StaleMemberEpoch);
-    assert_eq!(bench.commit(8, ("x", 3), kept), ErrorCode::UnsupportedVersion);
+    assert_eq!(bench.commit(9, "x", 2, -1), StaleMemberEpoch);
+    assert_eq!(bench.commit(8, "x", 3, kept), ErrorCode::UnsupportedVersion);
     assert_eq!(bench.fetch(Some("x"), 3), Ok(vec!["a".into()]));
     assert_eq!(bench.fetch(Some("x"), 2), Err(StaleMemberEpoch));
     assert_eq!(bench.fetch(Some("z"), 3), Err(UnknownMemberId));
@@ -63,7 +63,7 @@ fn offsets_of_source_topics_expire_only_with_the_empty_group() {
     let mut bench = Fixture::with(config);
     let mut x = Thread::new("x");
     bench.beat(&mut x);
-    assert_eq!([0, -1].map(|at| bench.commit(9, ("x", 2), at)), [ErrorCode::None; 2]);
+    assert_eq!([0, -1].map(|at| bench.commit(9, "x", 2, at)), [ErrorCode::None; 2]);
     bench.pass(11_000);
     assert_eq!(bench.fetch(None, -1), Ok(vec!["a".into()]));
     bench.send(x.leave());
@@ -97,7 +97,7 @@ fn only_an_empty_group_changes_its_type_and_it_keeps_its_offsets() {
     let mut bench = Fixture::new();
     let mut x = Thread::new("x");
     // A restore from the bucket also commits the offsets before any member has joined.
-    assert_eq!(bench.commit(8, NOBODY, 0), ErrorCode::None);
+    assert_eq!(bench.commit(8, "", -1, 0), ErrorCode::None);
     bench.beat(&mut x);
     bench.restart();
     assert_eq!(bench.join_error(asks("")), ErrorCode::InconsistentGroupProtocol);
@@ -126,7 +126,7 @@ fn lists_metrics_and_backups_include_the_group() {
     let mut x = Thread::new("x");
     bench.topics.delete("store");
     bench.beat(&mut x);
-    bench.commit(9, ("x", x.epoch), 1);
+    bench.commit(9, "x", x.epoch, 1);
     for state in ["NotReady", "not_ready"] {
         let states_filter = vec![state.into()];
         let types_filter = vec!["Streams".into()];
