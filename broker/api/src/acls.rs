@@ -71,7 +71,7 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
     match world.config.authorizer {
         Some(_) => forward::handle(request),
         None => forward::refusal(request, ErrorCode::SecurityDisabled, NO_AUTHORIZER)
-            .map_or_else(Outcome::Close, Outcome::Reply),
+            .map_or_else(Outcome::from, Outcome::Reply),
     }
 }
 

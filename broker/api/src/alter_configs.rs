@@ -21,7 +21,7 @@ use ringlog_wire::api::incremental_alter_configs::{
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
-use super::{Outcome, Request, World, broker_loggers, certificates, forward};
+use super::{BadRequest, Outcome, Request, World, broker_loggers, certificates, forward};
 use crate::config_results::{Resource, reply};
 use crate::outcome::Check;
 
@@ -146,7 +146,7 @@ fn result_of(code: ErrorCode, message: Option<String>) -> Result<(), MetadataErr
 pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
     let mut body: AlterConfigsRequest = match read(request) {
         Ok(body) => body,
-        Err(why) => return Outcome::Close(why),
+        Err(why) => return why.into(),
     };
     let changes = body.resources.iter().map(|it| ResourceChange {
         kind: it.resource_type,
@@ -170,7 +170,7 @@ pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
 pub fn change(world: &World, request: &Request<'_>) -> Outcome {
     let mut body: IncrementalAlterConfigsRequest = match read(request) {
         Ok(body) => body,
-        Err(why) => return Outcome::Close(why),
+        Err(why) => return why.into(),
     };
     let changes = body.resources.iter().map(|resource| {
         let changes = resource.configs.iter();
@@ -212,10 +212,11 @@ fn removes_throttle(changes: &[Change]) -> bool {
     !changes.is_empty() && changes.iter().all(is_removal)
 }
 
-/// Decodes a request. The error says why its connection has to be closed.
-fn read<Q: Message>(request: &Request<'_>) -> Result<Q, String> {
+/// Decodes a request.
+fn read<Q: Message>(request: &Request<'_>) -> Result<Q, BadRequest> {
     forward::check_size(request)?;
-    Q::read(request.version, request.body).map_err(|error| error.to_string())
+    Q::read(request.version, request.body)
+        .map_err(|error| BadRequest::Malformed { api: request.api.name, error })
 }
 
 /// The name under which a resource is stored in the metadata log, or the reason why the name is

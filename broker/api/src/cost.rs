@@ -9,6 +9,7 @@ use ringlog_wire::codec::{ELEMENT_WEIGHT, REQUEST_ELEMENTS_MAX};
 use ringlog_wire::message::Message;
 use ringlog_wire::{DecodeError, Reader, link};
 
+use super::BadRequest;
 use crate::Request;
 
 /// The most bytes in the body of most requests. Produce has no such limit.
@@ -102,13 +103,13 @@ impl Limit {
     ///
     /// # Errors
     /// Why the connection has to be closed.
-    pub fn check(&self, request: &Request<'_>) -> Result<usize, String> {
+    pub fn check(&self, request: &Request<'_>) -> Result<usize, BadRequest> {
         let Request { api, version, body, .. } = *request;
         if body.len() <= SMALL_BYTES {
             return Ok(COPIES * body.len());
         }
         if body.len() > self.bytes_max {
-            return Err(format!("{} request has more than {} bytes", api.name, self.bytes_max));
+            return Err(BadRequest::TooLong { api: api.name, bytes_max: self.bytes_max });
         }
         let mut input = Reader::limited(body, self.elements_max);
         if !WITH_LONG_NAMES.contains(&api.key) {
@@ -118,11 +119,10 @@ impl Limit {
             Ok(()) => {
                 Ok(COPIES * body.len() + self.elements_max * ELEMENT_WEIGHT - input.weight_left())
             }
-            Err(DecodeError::TooHeavy) => Err(format!(
-                "{} request has more than {} elements, or too many for the length of its names",
-                api.name, self.elements_max
-            )),
-            Err(error) => Err(format!("malformed {} request: {error}", api.name)),
+            Err(DecodeError::TooHeavy) => {
+                Err(BadRequest::TooHeavy { api: api.name, elements_max: self.elements_max })
+            }
+            Err(error) => Err(BadRequest::Malformed { api: api.name, error }),
         }
     }
 }

@@ -34,7 +34,7 @@ fn message() -> Option<String> {
 
 /// For an API that brokers forward.
 pub fn forwarded(request: &Request<'_>) -> Outcome {
-    forward::refusal(request, CODE, message_of(CODE)).map_or_else(Outcome::Close, Outcome::Reply)
+    forward::refusal(request, CODE, message_of(CODE)).map_or_else(Outcome::from, Outcome::Reply)
 }
 
 /// For an API that has no response.

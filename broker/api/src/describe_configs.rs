@@ -156,8 +156,7 @@ fn entries_of(
             let own = sources.node_id;
             check_broker_id(own, name, |id| {
                 format!("Unexpected broker id, expected {own} or empty string, but received {id}")
-            })
-            .map_err(invalid)?;
+            })?;
             Ok(sources.describe_broker(&wanted))
         }
         RESOURCE_BROKER_LOGGER if name.is_empty() => {
@@ -167,8 +166,7 @@ fn entries_of(
             let own = sources.node_id;
             check_broker_id(own, name, |id| {
                 format!("Unexpected broker id, expected {own} but received {id}")
-            })
-            .map_err(invalid)?;
+            })?;
             let loggers = ringlog_metrics::loggers::lock();
             let all = loggers.iter().flat_map(|loggers| loggers.all());
             let asked = all.filter(|(name, _)| wanted.has(name));
@@ -184,11 +182,18 @@ fn entries_of(
     }
 }
 
-/// Checks that `name` is this broker's id; the error is for the user.
-fn check_broker_id(own: i32, name: &str, unexpected: impl Fn(i32) -> String) -> Result<(), String> {
-    let not_a_number = || format!("Broker id must be an integer, but it is: {name}");
-    let id = name.parse::<i32>().map_err(|_| not_a_number())?;
-    if id == own { Ok(()) } else { Err(unexpected(id)) }
+/// Checks that `name` is this broker's id.
+fn check_broker_id(
+    own: i32,
+    name: &str,
+    unexpected: impl Fn(i32) -> String,
+) -> Result<(), ResourceError> {
+    let why = match name.parse::<i32>() {
+        Ok(id) if id == own => return Ok(()),
+        Ok(id) => unexpected(id),
+        Err(_) => format!("Broker id must be an integer, but it is: {name}"),
+    };
+    Err((ErrorCode::InvalidRequest, why))
 }
 
 fn told(

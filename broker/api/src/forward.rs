@@ -20,10 +20,10 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
 
 use self::refusals::Forwardable;
-use super::{ELEMENTS_MAX, Outcome, Reply, Request, World};
-pub use crate::outcome::Failure;
+use super::{BadRequest, ELEMENTS_MAX, Outcome, Reply, Request, World};
 use crate::outcome::Wrapped;
 
+pub use crate::outcome::Failure;
 /// The shortest wait for the controller, whatever the request's timeout is. It covers an election.
 const WAIT_MIN: Duration = Duration::from_secs(5);
 /// The longest wait. The error has to arrive before clients give up, which is after 30 s by default
@@ -41,7 +41,7 @@ pub const CREATE_TOPICS_VERSION: i16 = 7;
 pub fn handle(request: &Request<'_>) -> Outcome {
     let Forwardable { timeout_ms, errors, .. } = match decode(request) {
         Ok(forwardable) => forwardable,
-        Err(why) => return Outcome::Close(why),
+        Err(why) => return why.into(),
     };
     let to = request.reply_to();
     let timeout_ms = timeout_ms.and_then(|ms| u64::try_from(ms).ok());
@@ -247,7 +247,7 @@ fn explain(failure: Failure) -> (ErrorCode, String) {
 ///
 /// # Errors
 /// Why its connection has to be closed.
-pub fn check_size(request: &Request<'_>) -> Result<(), String> {
+pub fn check_size(request: &Request<'_>) -> Result<(), BadRequest> {
     decode(request).map(drop)
 }
 
@@ -255,7 +255,7 @@ pub fn check_size(request: &Request<'_>) -> Result<(), String> {
 ///
 /// # Errors
 /// As [`check_size`].
-pub fn not_controller(request: &Request<'_>) -> Result<Vec<u8>, String> {
+pub fn not_controller(request: &Request<'_>) -> Result<Vec<u8>, BadRequest> {
     Ok(refusal(request, ErrorCode::NotController, "This node is not the active controller.")?.bytes)
 }
 
@@ -263,17 +263,19 @@ pub fn not_controller(request: &Request<'_>) -> Result<Vec<u8>, String> {
 ///
 /// # Errors
 /// As [`check_size`].
-pub fn refusal(request: &Request<'_>, code: ErrorCode, text: &str) -> Result<Reply<Slice>, String> {
+pub fn refusal(
+    request: &Request<'_>,
+    code: ErrorCode,
+    text: &str,
+) -> Result<Reply<Slice>, BadRequest> {
     Ok((decode(request)?.refuse)(request.reply_to(), code, Some(text.into())))
 }
 
-fn decode(request: &Request<'_>) -> Result<Forwardable, String> {
-    let name = request.api.name;
+fn decode(request: &Request<'_>) -> Result<Forwardable, BadRequest> {
+    let api = request.api.name;
     match Forwardable::decode(request.api, request.version, request.body) {
-        Ok(it) if it.elements > ELEMENTS_MAX => {
-            Err(format!("{name} request has more than {ELEMENTS_MAX} elements"))
-        }
-        decoded => decoded.map_err(|error| format!("malformed {name} request: {error}")),
+        Ok(it) if it.elements > ELEMENTS_MAX => Err(BadRequest::TooManyElements { api }),
+        decoded => decoded.map_err(|error| BadRequest::Malformed { api, error }),
     }
 }
 

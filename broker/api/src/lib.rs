@@ -83,7 +83,7 @@ pub mod view;
 pub mod world;
 pub mod write_txn_markers;
 
-pub use outcome::Outcome;
+pub use outcome::{BadRequest, Outcome};
 pub use request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, ReplyTo, Request, frame_reply};
 pub use view::View;
 pub use world::World;

@@ -131,15 +131,38 @@ pub enum Failure {
 pub type AfterForward =
     Box<dyn FnOnce(&World, &EnvelopeRequest, Result<Vec<u8>, Failure>) -> Outcome>;
 
+/// Why a request is not run, and ends its connection. `api` is the name of the request's API.
+#[allow(missing_docs, reason = "each variant has its text")]
+#[derive(Debug, thiserror::Error)]
+pub enum BadRequest {
+    #[error("malformed {api} request: {error}")]
+    Malformed { api: &'static str, error: DecodeError },
+    #[error("{api} request has more than {bytes_max} bytes")]
+    TooLong { api: &'static str, bytes_max: usize },
+    #[error("{api} request has more than {ELEMENTS_MAX} elements")]
+    TooManyElements { api: &'static str },
+    #[error(
+        "{api} request has more than {elements_max} elements, or too many for the length of its \
+         names"
+    )]
+    TooHeavy { api: &'static str, elements_max: usize },
+}
+
+impl From<BadRequest> for Outcome {
+    fn from(why: BadRequest) -> Outcome {
+        Outcome::Close(why.to_string())
+    }
+}
+
 impl Outcome {
     /// A request whose body cannot be read ends its connection, as in Kafka.
     pub fn malformed(api: &Api, error: DecodeError) -> Outcome {
-        Outcome::Close(format!("malformed {} request: {error}", api.name))
+        BadRequest::Malformed { api: api.name, error }.into()
     }
 
     /// A request with more than [`ELEMENTS_MAX`] elements ends its connection.
     pub fn too_many_elements(api: &Api) -> Outcome {
-        Outcome::Close(format!("{} request has more than {ELEMENTS_MAX} elements", api.name))
+        BadRequest::TooManyElements { api: api.name }.into()
     }
 
     /// A request with more than [`PARTITIONS_MAX`] partitions ends its connection.

@@ -127,17 +127,17 @@ pub type Results<Q> = Vec<Result<<Q as PartitionOperation>::Response, ErrorCode>
 
 /// The operations that a handler sends to partitions. All have the type `Q`.
 pub struct Operations<Q> {
-    pub(super) untyped: PartitionRequests,
+    pub(crate) untyped: PartitionRequests,
     operation: PhantomData<Q>,
 }
 
 impl<Q: PartitionOperation> Operations<Q> {
-    pub(super) fn new() -> Operations<Q> {
+    pub(crate) fn new() -> Operations<Q> {
         Operations { untyped: Vec::new(), operation: PhantomData }
     }
 
     /// Adds an operation. If looking its partition up has failed, that error becomes its result.
-    pub(super) fn push(
+    pub(crate) fn push(
         &mut self,
         placed: Result<(TopicPartition, Place), ErrorCode>,
         operation: Q,

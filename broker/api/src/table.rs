@@ -322,7 +322,7 @@ pub static TABLE: &[Row] = &[
         .and_controllers(sasl::handshake_on_controller),
     row(&wire::api_versions::API, Nothing, Plain(answer_api_versions))
         .and_controllers(answer_controller_versions).any_version(api_versions::unsupported_version),
-    Row { handler: Some(Plain(decoded!(crate::create_topics::handle))),
+    Row { handler: Some(Handler::Function(Plain(decoded!(crate::create_topics::handle)))),
         ..forwarded(&wire::create_topics::API, Screened("Create on the topic or on the cluster",
         screens::create_topics), controller::create_topics) }.large_reply(),
     forwarded(&wire::delete_topics::API, Screened("Delete on the topic or on the cluster",
@@ -401,7 +401,7 @@ pub static TABLE: &[Row] = &[
         controller::alter_client_quotas),
     row(&wire::describe_user_scram_credentials::API, cluster(&[Describe], denied::describe_users),
         Plain(scram_credentials::describe)).large_reply(),
-    Row { handler: Some(Plain(decoded!(scram_credentials::forward))),
+    Row { handler: Some(Handler::Function(Plain(decoded!(scram_credentials::forward)))),
         ..forwarded(&wire::alter_user_scram_credentials::API, cluster(&[Alter], denied::forwarded),
         scram_credentials::alter) },
     only_controllers(&wire::vote::API, cluster(&[ClusterAction], denied::vote), controller::vote),

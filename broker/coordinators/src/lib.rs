@@ -26,7 +26,7 @@ pub use clock::Clock;
 pub use machine::{
     Answer, Command, CoordinatorRequest, Decision, Event, Machine, QueryKind, StepContext,
 };
-pub use replay::{Read, Replay, Replayed, replay};
+pub use replay::{Read, Replay, Replayed, UnreadableRecord, replay};
 pub use request::TypedRequest;
 use ringlog_metadata::group_config::{ShareSettings, StreamsSettings};
 use ringlog_metadata::topic_config::ConfigSources;

@@ -9,7 +9,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::group::{self, Groups};
 use crate::memory::Memory;
-use crate::replay::{Read, Replayed};
+use crate::replay::{Read, Replayed, UnreadableRecord};
 use crate::request::wrong_answer;
 use crate::share::coordinator::{Environment, ShareStates};
 use crate::share::state::{ShareKey, StateError, StateRequest, StateResult};
@@ -335,24 +335,23 @@ impl Replayed for Machine {
         value: Option<&[u8]>,
         producer: Option<(i64, i16)>,
         offset: i64,
-    ) -> Result<Read, String> {
+    ) -> Result<Read, UnreadableRecord> {
         let is_unknown;
         match &mut self.state {
             State::Groups(groups) => {
-                let mut record = GroupRecord::decode(key, value).map_err(|it| it.to_string())?;
+                let mut record = GroupRecord::decode(key, value)?;
                 is_unknown = matches!(record, GroupRecord::Unknown { .. });
                 self.clock.read_group(&mut record);
                 groups.replay(record, producer, offset);
             }
             State::Transactions(transactions) => {
-                let mut record =
-                    TransactionRecord::decode(key, value).map_err(|it| it.to_string())?;
+                let mut record = TransactionRecord::decode(key, value)?;
                 is_unknown = matches!(record, TransactionRecord::Unknown { .. });
                 self.clock.read_transaction(&mut record);
-                transactions.replay(record).map_err(|error| error.to_string())?;
+                transactions.replay(record)?;
             }
             State::Shares(shares) => {
-                let record = ShareRecord::decode(key, value).map_err(|error| error.to_string())?;
+                let record = ShareRecord::decode(key, value)?;
                 is_unknown = matches!(record, ShareRecord::Unknown { .. });
                 shares.replay(record, offset);
             }

@@ -8,7 +8,10 @@
 //! Records of unknown types are skipped, as in Kafka.
 
 use ringlog_storage::transaction::Marker;
+use ringlog_wire::DecodeError;
 use ringlog_wire::batch::{Batch, BatchError, Codecs, Compression, INFLATED_BYTES_MAX};
+
+use crate::txn;
 
 /// How many unreadable records are reported individually for each replayed range of a log.
 const REPORTED_MAX: usize = 8;
@@ -20,6 +23,17 @@ pub enum Read {
     Known,
     /// An unknown record type, which was skipped.
     OfUnknownType,
+}
+
+/// Why a record is skipped.
+#[derive(Debug, thiserror::Error)]
+pub enum UnreadableRecord {
+    /// Its key or its value cannot be decoded.
+    #[error(transparent)]
+    Malformed(#[from] DecodeError),
+    /// It describes no valid transaction.
+    #[error(transparent)]
+    Transaction(#[from] txn::ReplayError),
 }
 
 /// The receiver of the records that are replayed from a coordinator's log.
@@ -35,7 +49,7 @@ pub trait Replayed {
         value: Option<&[u8]>,
         producer: Option<(i64, i16)>,
         offset: i64,
-    ) -> Result<Read, String>;
+    ) -> Result<Read, UnreadableRecord>;
 
     /// The next marker.
     fn marker(&mut self, producer_id: i64, committed: bool, offset: i64);
@@ -73,11 +87,10 @@ pub fn replay(
     codecs: &mut Codecs,
     mut bytes: &[u8],
     from: i64,
-) -> Result<Replay, String> {
+) -> Result<Replay, BatchError> {
     let mut done = Replay { next: from, ..Replay::default() };
     while !bytes.is_empty() {
-        let parsed = Batch::parse(bytes);
-        let (batch, rest) = parsed.map_err(|error| format!("a batch cannot be read: {error}"))?;
+        let (batch, rest) = Batch::parse(bytes)?;
         bytes = rest;
         let base_offset = batch.header().base_offset;
         if let Err(error) = replay_batch(into, codecs, &batch, &mut done) {
@@ -169,7 +182,7 @@ mod tests {
             value: Option<&[u8]>,
             producer: Option<(i64, i16)>,
             offset: i64,
-        ) -> Result<Read, String> {
+        ) -> Result<Read, UnreadableRecord> {
             let clock = Clock { now_ms: 0, wall_ms: 0 };
             let mut machine =
                 Machine::new(self.kind, &BrokerDefaults::default(), clock, &Default::default());

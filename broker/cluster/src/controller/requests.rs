@@ -134,7 +134,9 @@ impl Requests {
                     Answer::WhenCommitted(response) => {
                         Waiting::Commit(node.quorum.log().last(), response)
                     }
-                    Answer::NotActive => Waiting::Ready(forward::not_controller(&request)?),
+                    Answer::NotActive => Waiting::Ready(
+                        forward::not_controller(&request).map_err(|why| why.to_string())?,
+                    ),
                     Answer::Fetch(fetch) => {
                         let until_ms = now_ms + i64::from(fetch.max_wait_ms).min(FETCH_WAIT_MS_MAX);
                         Waiting::Fetch(request.reply_to(), fetch, until_ms)
@@ -216,7 +218,7 @@ fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, 
     let row = row_of(request.api.key).expect("the request's header was checked");
     if row.forwarding != Forwarding::Never && call.policy.authorizer.is_some() {
         // The check of the rights decodes such a request.
-        row.limit.check(request)?;
+        row.limit.check(request).map_err(|why| why.to_string())?;
     }
     let right = row.controller_right;
     let is_ordinary = |it: &Arc<Authorizer>| !it.is_super_user(request.principal);
@@ -251,9 +253,9 @@ fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, 
 fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
     let malformed = |error| format!("malformed {} request: {error}", request.api.name);
     let row = row_of(request.api.key).expect("the request's header was checked");
-    row.limit.check(request)?;
+    row.limit.check(request).map_err(|why| why.to_string())?;
     if row.forwarding != Forwarding::Never {
-        forward::check_size(request)?;
+        forward::check_size(request).map_err(|why| why.to_string())?;
     } else if *request.api == fetch::API && request.body.len() > FETCH_BYTES_MAX {
         return Err(format!("a Fetch request has more than {FETCH_BYTES_MAX} bytes"));
     }

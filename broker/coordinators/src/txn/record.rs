@@ -10,9 +10,10 @@ use ringlog_wire::records::txn::{PartitionsSchema, TransactionLogKey, Transactio
 use super::state::{NO_PRODUCER_EPOCH, State, TopicPartitions, Transaction};
 
 /// Why a replayed record is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// The record has a state number that this build does not know.
+    #[error("transactional id {transactional_id:?} has the unknown state {id}")]
     UnknownState {
         /// The transactional id.
         transactional_id: String,
@@ -20,15 +21,6 @@ pub enum ReplayError {
         id: i8,
     },
 }
-
-impl std::fmt::Display for ReplayError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let ReplayError::UnknownState { transactional_id, id } = self;
-        write!(f, "transactional id {transactional_id:?} has the unknown state {id}")
-    }
-}
-
-impl std::error::Error for ReplayError {}
 
 /// The tombstone that deletes a transactional id.
 pub(super) fn tombstone(id: &str) -> TransactionRecord {

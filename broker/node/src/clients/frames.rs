@@ -201,7 +201,7 @@ impl Clients {
         if pacing::applies(row, frame_bytes)
             && let Err(why) = self.pacing.begin(row, request)
         {
-            return self.close_frame(cx, conn, &why);
+            return self.close_frame(cx, conn, &why.to_string());
         }
         let (landed, landed_bytes) = self.take_landed(cx, conn).unzip();
         let body = if let Some(Landed::Body(body)) = &landed { Some(body.clone()) } else { None };

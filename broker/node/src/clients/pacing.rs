@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-use ringlog_api::Request;
 use ringlog_api::cost::SMALL_BYTES;
 use ringlog_api::table::Row;
+use ringlog_api::{BadRequest, Request};
 use ringlog_shard::ConnId;
 
 /// The cost that a turn may spend. It stands for 16,000 elements, or a few milliseconds.
@@ -62,7 +62,7 @@ impl Pacing {
 
     /// Checks an admitted request, and charges it to the turn. The error says why its connection
     /// has to be closed.
-    pub fn begin(&mut self, row: &Row, request: &Request<'_>) -> Result<(), String> {
+    pub fn begin(&mut self, row: &Row, request: &Request<'_>) -> Result<(), BadRequest> {
         if row.long_list(request).is_some() {
             // This turn only copies the request. Its pieces have their own checks and turns.
             self.spent += request.body.len();

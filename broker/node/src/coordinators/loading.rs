@@ -183,8 +183,8 @@ impl Coordinators {
                 self.log_skipped(cx, slot, &replayed);
                 replayed.next > from
             }
-            Ok(Err(why)) => {
-                self.loading_failed(cx, slot, &why);
+            Ok(Err(error)) => {
+                self.loading_failed(cx, slot, &format!("a batch cannot be read: {error}"));
                 false
             }
             Err(why) => {

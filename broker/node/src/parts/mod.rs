@@ -215,7 +215,7 @@ impl Parts {
         let row = table::find(ListenerKind::Broker, request.api.key).expect("it was found before");
         match row.limit.check(&request) {
             Ok(_) => _ = self.request(cx, row, &request, None, Grant::ALL),
-            Err(why) => cx.close(request.conn, why),
+            Err(why) => cx.close(request.conn, why.to_string()),
         }
     }
 

@@ -31,7 +31,7 @@ use crate::context::Context;
 use crate::context::outbox::Responder;
 use crate::coordinators::Coordinators;
 use crate::files::read::Incarnation;
-use crate::memory::{LogMemory, PoolMemory};
+use crate::memory::pool::LogMemory;
 use crate::message::event::{Event, RemoteMarker};
 use crate::message::{AfterCheckpoint, Answered, Message, RequestEntry};
 use crate::requests::PARTS_WAIT_MAX;

@@ -35,6 +35,35 @@ const DFA_BYTES_MAX: usize = 1 << 20;
 /// The largest count that RE2 accepts in a repetition such as `a{n,m}`.
 const REPEAT_MAX: u32 = 1000;
 
+/// What is wrong with an expression. The client gets the text, which has one line.
+#[allow(missing_docs, reason = "each variant has its text")]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RegexError {
+    #[error("expression is too long")]
+    TooLong,
+    #[error("expression is too large")]
+    TooLarge,
+    #[error("an expression that ignores case may have only classes of ASCII")]
+    OnlyAscii,
+    #[error("invalid or unsupported Perl syntax")]
+    Unsupported,
+    #[error("unopened group")]
+    UnopenedGroup,
+    #[error("trailing backslash at end of expression")]
+    TrailingBackslash,
+    #[error("invalid escape sequence: `\\{0}`")]
+    Escape(char),
+    #[error("invalid name of a class")]
+    ClassName,
+    #[error("missing closing ]")]
+    UnclosedClass,
+    #[error("invalid repeat count: `{0}`")]
+    RepeatCount(String),
+    /// An error that the `regex` crate has found, in its words.
+    #[error("{0}")]
+    Syntax(String),
+}
+
 /// A compiled expression.
 #[derive(Clone, Debug)]
 pub struct Expression {
@@ -55,12 +84,9 @@ impl Expression {
 }
 
 /// Compiles an expression that a whole name has to match.
-///
-/// # Errors
-/// What is wrong with the expression, in one line.
-pub fn compile(pattern: &str) -> Result<Expression, String> {
+pub fn compile(pattern: &str) -> Result<Expression, RegexError> {
     if pattern.len() > REGEX_BYTES_MAX {
-        return Err("expression is too long".to_string());
+        return Err(RegexError::TooLong);
     }
     let text = translated(pattern)?;
     let ignores_case = ignores_case(&text)?;
@@ -77,29 +103,25 @@ pub fn compile(pattern: &str) -> Result<Expression, String> {
                 let text = error.to_string();
                 let last = text.lines().last().unwrap_or_default();
                 return Err(match last.trim_start_matches("error: ") {
-                    "Unicode not allowed here" => ONLY_ASCII.to_string(),
-                    why => why.to_string(),
+                    "Unicode not allowed here" => RegexError::OnlyAscii,
+                    why => RegexError::Syntax(why.into()),
                 });
             }
         }
     }
-    Err(TOO_LARGE.to_string())
+    Err(RegexError::TooLarge)
 }
-
-const TOO_LARGE: &str = "expression is too large";
-const ONLY_ASCII: &str = "an expression that ignores case may have only classes of ASCII";
-const UNSUPPORTED: &str = "invalid or unsupported Perl syntax";
 
 /// Whether any part of a translated expression ignores case. The crate's own parser finds the
 /// flags, so a text that [`translated`] reads differently cannot hide one.
-fn ignores_case(text: &str) -> Result<bool, String> {
+fn ignores_case(text: &str) -> Result<bool, RegexError> {
     struct FlagFinder(bool);
 
     impl ast::Visitor for FlagFinder {
         type Output = bool;
-        type Err = String;
+        type Err = RegexError;
 
-        fn visit_pre(&mut self, node: &Ast) -> Result<(), String> {
+        fn visit_pre(&mut self, node: &Ast) -> Result<(), RegexError> {
             let flags = match node {
                 Ast::Flags(set) => Some(&set.flags),
                 Ast::Group(group) => group.flags(),
@@ -107,26 +129,29 @@ fn ignores_case(text: &str) -> Result<bool, String> {
             };
             let sets = |flag| flags.is_some_and(|it| it.flag_state(flag) == Some(true));
             if sets(Flag::Unicode) || sets(Flag::IgnoreWhitespace) {
-                return Err(UNSUPPORTED.to_string());
+                return Err(RegexError::Unsupported);
             }
             self.0 |= sets(Flag::CaseInsensitive);
             Ok(())
         }
 
-        fn finish(self) -> Result<bool, String> {
+        fn finish(self) -> Result<bool, RegexError> {
             Ok(self.0)
         }
     }
 
     let tree = ParserBuilder::new().octal(true).build().parse(text);
-    ast::visit(&tree.map_err(|error| error.kind().to_string())?, FlagFinder(false))
+    ast::visit(
+        &tree.map_err(|error| RegexError::Syntax(error.kind().to_string()))?,
+        FlagFinder(false),
+    )
 }
 
 /// Returns the expression in the crate's syntax.
-fn translated(pattern: &str) -> Result<String, String> {
+fn translated(pattern: &str) -> Result<String, RegexError> {
     let classes = pattern.matches(r"\p").count() + pattern.matches(r"\P").count();
     if classes > UNICODE_CLASSES_MAX {
-        return Err(TOO_LARGE.to_string());
+        return Err(RegexError::TooLarge);
     }
     let mut out = String::with_capacity(pattern.len());
     let mut rest = pattern;
@@ -142,7 +167,7 @@ fn translated(pattern: &str) -> Result<String, String> {
             }
             ')' => {
                 // `a)(b` is invalid, but would become valid once `compile` wraps it in a group.
-                depth = depth.checked_sub(1).ok_or("unopened group")?;
+                depth = depth.checked_sub(1).ok_or(RegexError::UnopenedGroup)?;
                 out.push(')');
                 1
             }
@@ -157,10 +182,10 @@ fn translated(pattern: &str) -> Result<String, String> {
 }
 
 /// Translates the escape that `text` begins with; returns its length.
-fn escape(text: &str, in_class: bool, out: &mut String) -> Result<usize, String> {
+fn escape(text: &str, in_class: bool, out: &mut String) -> Result<usize, RegexError> {
     let mut chars = text.chars().skip(1);
     let Some(letter) = chars.next() else {
-        return Err("trailing backslash at end of expression".to_string());
+        return Err(RegexError::TrailingBackslash);
     };
     let follows_octal = chars.next().is_some_and(|next| ('0'..='7').contains(&next));
     match letter {
@@ -171,9 +196,9 @@ fn escape(text: &str, in_class: bool, out: &mut String) -> Result<usize, String>
             return Ok(end.map_or(text.len(), |end| 2 + end + 2));
         }
         '1'..='7' if !follows_octal => {
-            return Err(format!("invalid escape sequence: `\\{letter}`"));
+            return Err(RegexError::Escape(letter));
         }
-        '8' | '9' => return Err(format!("invalid escape sequence: `\\{letter}`")),
+        '8' | '9' => return Err(RegexError::Escape(letter)),
         'd' | 'D' | 's' | 'S' | 'w' | 'W' => {
             let set = match letter.to_ascii_lowercase() {
                 'd' => "0-9",
@@ -195,7 +220,7 @@ fn escape(text: &str, in_class: bool, out: &mut String) -> Result<usize, String>
 }
 
 /// Translates the class that `text` begins with; returns its length.
-fn class(text: &str, out: &mut String) -> Result<usize, String> {
+fn class(text: &str, out: &mut String) -> Result<usize, RegexError> {
     let mut at = 1;
     out.push('[');
     if text[at..].starts_with('^') {
@@ -215,7 +240,7 @@ fn class(text: &str, out: &mut String) -> Result<usize, String> {
         {
             let name = rest.get(2..end).unwrap_or_default();
             if !CLASS_NAMES.contains(&name.strip_prefix('^').unwrap_or(name)) {
-                return Err("invalid name of a class".to_string());
+                return Err(RegexError::ClassName);
             }
             out.push_str(&rest[..end + 2]);
             at += end + 2;
@@ -231,7 +256,7 @@ fn class(text: &str, out: &mut String) -> Result<usize, String> {
             at += 1 + class_letter(end, out)?;
         }
     }
-    Err("missing closing ]".to_string())
+    Err(RegexError::UnclosedClass)
 }
 
 /// The position of the `:]` that ends the class name at the start of `text`. The search is bounded,
@@ -242,9 +267,9 @@ fn class_name_end(text: &str) -> Option<usize> {
 }
 
 /// Translates a letter or an escape within a class; returns its length.
-fn class_letter(text: &str, out: &mut String) -> Result<usize, String> {
+fn class_letter(text: &str, out: &mut String) -> Result<usize, RegexError> {
     let Some(letter) = text.chars().next() else {
-        return Err("missing closing ]".to_string());
+        return Err(RegexError::UnclosedClass);
     };
     if letter == '\\' {
         return escape(text, true, out);
@@ -257,7 +282,7 @@ fn class_letter(text: &str, out: &mut String) -> Result<usize, String> {
 }
 
 /// Translates the repeat count or literal brace at the start of `text`; returns its length.
-fn repetition(text: &str, out: &mut String) -> Result<usize, String> {
+fn repetition(text: &str, out: &mut String) -> Result<usize, RegexError> {
     let Some(count) = count(text) else {
         out.push_str("\\{");
         return Ok(1);
@@ -267,7 +292,7 @@ fn repetition(text: &str, out: &mut String) -> Result<usize, String> {
         if number.parse::<u32>().is_ok_and(|number| number <= REPEAT_MAX) {
             continue;
         }
-        return Err(format!("invalid repeat count: `{count}`"));
+        return Err(RegexError::RepeatCount(count.into()));
     }
     out.push_str(count);
     Ok(count.len())
@@ -290,24 +315,24 @@ fn count(text: &str) -> Option<&str> {
 
 /// Translates the parenthesis that `text` begins with; returns its length. Flags that RE2 does not
 /// have are refused.
-fn group(text: &str, out: &mut String) -> Result<usize, String> {
+fn group(text: &str, out: &mut String) -> Result<usize, RegexError> {
     out.push('(');
     let Some(flags) = text.strip_prefix("(?") else { return Ok(1) };
     if let Some(name) = flags.strip_prefix("P<").or(flags.strip_prefix('<')) {
         let after = name.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || it == '_');
-        return if after.starts_with('>') { Ok(1) } else { Err(UNSUPPORTED.to_string()) };
+        return if after.starts_with('>') { Ok(1) } else { Err(RegexError::Unsupported) };
     }
     let end = flags.find([':', ')']);
     let known = end.is_some_and(|end| flags[..end].chars().all(|flag| "imsU-".contains(flag)));
     if !known {
-        return Err(UNSUPPORTED.to_string());
+        return Err(RegexError::Unsupported);
     }
     Ok(1)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::compile;
+    use super::{RegexError, compile};
 
     #[test]
     fn rule_75_expressions_are_re2s() {
@@ -381,11 +406,11 @@ mod tests {
             "(((a{1000}){1000}){1000})",
         ];
         for pattern in bad {
-            let error = compile(pattern).expect_err(pattern);
+            let error = compile(pattern).expect_err(pattern).to_string();
             assert!(!error.is_empty() && !error.contains('\n'), "{pattern}: {error}");
         }
         let long = "a".repeat(super::REGEX_BYTES_MAX + 1);
-        assert_eq!(compile(&long).expect_err("too long"), "expression is too long");
+        assert_eq!(compile(&long).expect_err("too long"), RegexError::TooLong);
         assert!(compile(&long[1..]).is_ok_and(|regex| regex.is_match(&long[1..])));
         let names = "a-name-of-thirty-letters-more|".repeat(136);
         assert!(compile(&names).is_ok());
@@ -407,12 +432,12 @@ mod tests {
         assert_eq!(super::class_name_end(&format!("[:{}:]", filled("a"))), None);
         for class in [r"\pL", r"\PL", r"[^\p{Greek}]"] {
             let error = compile(&format!("(?i){}", class.repeat(17))).expect_err(class);
-            assert_eq!(error, "expression is too large");
+            assert_eq!(error, RegexError::TooLarge);
             compile(&format!("(?-i){class}")).expect(class);
         }
         for class in ["[ -\u{10FFFF}]", r"[ -\x{10FFFF}]", r"\pL", r"[a\PL]"] {
             for pattern in [format!("(?i){class}"), format!("a(?si:{class})")] {
-                assert_eq!(compile(&pattern).expect_err(class), super::ONLY_ASCII);
+                assert_eq!(compile(&pattern).expect_err(class), RegexError::OnlyAscii);
             }
         }
     }

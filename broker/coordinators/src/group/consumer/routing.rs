@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::consumer_group_describe::DescribedGroup;
 use ringlog_wire::api::consumer_group_heartbeat::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, EPOCH_JOIN, EPOCH_LEAVE,
+    ConsumerGroupHeartbeatResponse, EPOCH_JOIN, EPOCH_LEAVE,
 };
 
 use super::kind::NODES_BYTES;

@@ -187,18 +187,12 @@ fn rule_40_a_groups_offsets_are_a_partition_of_the_transaction() {
     let all = "[__consumer_offsets-12 a-0]";
     let mut fixture = Fixture::of(at(State::Ongoing));
     fixture.add_offsets(3, producer(PID, 5));
-    assert!(
-        fixture
-            .end(4, producer(PID, 5), true)
-            .contains(&format!("markers commit t 100/5 v0 {all}"))
-    );
+    let told = fixture.end(4, producer(PID, 5), true);
+    assert!(told.contains(&format!("markers commit t 100/5 v0 {all}")));
     let mut fixture = Fixture::of(at(State::Ongoing));
     fixture.add_offsets(3, producer(PID, 5));
-    assert!(
-        fixture
-            .end(4, producer(PID, 5), false)
-            .contains(&format!("markers abort t 100/5 v0 {all}"))
-    );
+    let told = fixture.end(4, producer(PID, 5), false);
+    assert!(told.contains(&format!("markers abort t 100/5 v0 {all}")));
     let mut fixture = Fixture::of(at(State::Ongoing));
     fixture.add_offsets(3, producer(PID, 5));
     assert!(fixture.ring().contains(&format!("markers abort t 100/6 v2 {all}")));

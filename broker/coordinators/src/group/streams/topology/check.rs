@@ -136,9 +136,7 @@ impl Topology {
             return Err(invalid(format!("Subtopology {id} is defined more than once.")));
         }
         for subtopology in &subtopologies {
-            validate_subtopology(subtopology).map_err(|problem| {
-                invalid(format!("Subtopology {} {problem}.", shown(&subtopology.subtopology_id)))
-            })?;
+            validate_subtopology(subtopology)?;
         }
         // Whether every count can be decided does not depend on the counts of the source topics.
         counts::of_repartition_topics(&subtopologies, &|_| 1)?;
@@ -152,21 +150,22 @@ impl Topology {
     }
 }
 
-/// The error is the predicate of a sentence about the subtopology.
-fn validate_subtopology(subtopology: &Subtopology) -> Result<(), String> {
+fn validate_subtopology(subtopology: &Subtopology) -> Result<(), GroupError> {
+    let id = shown(&subtopology.subtopology_id);
+    let refuse = |problem: String| Err(invalid(format!("Subtopology {id} {problem}.")));
     if subtopology.subtopology_id.len() > SUBTOPOLOGY_ID_BYTES_MAX {
-        return Err(format!("has an id of more than {SUBTOPOLOGY_ID_BYTES_MAX} bytes"));
+        return refuse(format!("has an id of more than {SUBTOPOLOGY_ID_BYTES_MAX} bytes"));
     }
     if let Some(name) = repeated(internal_topics(subtopology).map(|topic| &*topic.name)) {
-        return Err(format!("defines the internal topic {name} more than once"));
+        return refuse(format!("defines the internal topic {name} more than once"));
     }
     for topic in internal_topics(subtopology) {
         let name = shown(&topic.name);
         if topic.partitions < 0 {
-            return Err(format!("gives topic {name} a negative partition count"));
+            return refuse(format!("gives topic {name} a negative partition count"));
         }
         if let Some(key) = repeated(topic.topic_configs.iter().map(|config| &*config.key)) {
-            return Err(format!("sets {key} more than once for topic {name}"));
+            return refuse(format!("sets {key} more than once for topic {name}"));
         }
     }
     for group in &subtopology.copartition_groups {
@@ -182,7 +181,9 @@ fn validate_subtopology(subtopology: &Subtopology) -> Result<(), String> {
         for (indexes, count, kind) in lists {
             let is_known = |index: i16| usize::try_from(index).is_ok_and(|index| index < count);
             if let Some(index) = indexes.iter().find(|index| !is_known(**index)) {
-                return Err(format!("has no {kind} with the index {index} of a copartition group"));
+                return refuse(format!(
+                    "has no {kind} with the index {index} of a copartition group"
+                ));
             }
         }
     }

@@ -9,7 +9,7 @@ use ringlog_wire::api::streams_group_heartbeat::{
     STATUS_MISSING_SOURCE_TOPICS,
 };
 
-use super::counts::Counts;
+use super::counts::{Counts, Misaligned};
 use super::{TopicInfo, Topology, internal_topics, invalid, listed};
 use crate::TopicsView;
 use crate::group::GroupError;
@@ -78,7 +78,7 @@ impl Topology {
         }
         let subtopologies = self.in_kafka_order();
         let mut counts = Counts::new(&subtopologies, view)?;
-        if let Err(detail) = counts.align(&subtopologies) {
+        if let Err(Misaligned { detail }) = counts.align(&subtopologies) {
             return Ok(Configured::waiting(STATUS_INCORRECTLY_PARTITIONED_TOPICS, detail));
         }
         let mut tasks = BTreeMap::new();

@@ -12,6 +12,12 @@ use crate::group::GroupError;
 /// Partition counts by topic name.
 pub(super) type ByName<'a> = BTreeMap<&'a str, i32>;
 
+/// Topics that must have the same partition count do not have it.
+pub(super) struct Misaligned {
+    /// The detail of the status INCORRECTLY_PARTITIONED_TOPICS.
+    pub detail: String,
+}
+
 /// The repartition topics whose counts the application has set.
 fn fixed<'a>(subtopologies: &[&'a Subtopology]) -> ByName<'a> {
     let topics = subtopologies.iter().copied().flat_map(|it| &it.repartition_source_topics);
@@ -101,9 +107,8 @@ impl<'a> Counts<'a> {
     }
 
     /// Gives the repartition topics of each copartition group one count, and then each changelog
-    /// topic one partition for each task. The error is the detail of the status
-    /// INCORRECTLY_PARTITIONED_TOPICS.
-    pub fn align(&mut self, subtopologies: &[&'a Subtopology]) -> Result<(), String> {
+    /// topic one partition for each task.
+    pub fn align(&mut self, subtopologies: &[&'a Subtopology]) -> Result<(), Misaligned> {
         let all = || subtopologies.iter().copied();
         let repartitioned = all().flat_map(|it| &it.repartition_source_topics);
         let repartitioned: BTreeSet<&str> = repartitioned.map(|it| it.name.as_str()).collect();
@@ -143,7 +148,7 @@ fn copartitioned_count(
     internal: &ByName<'_>,
     fixed: &ByName<'_>,
     common: Option<i32>,
-) -> Result<i32, String> {
+) -> Result<i32, Misaligned> {
     let mut fixed = internal.iter().filter(|(name, _)| fixed.contains_key(**name));
     let Some(&count) = external.values().next() else {
         let Some((_, &count)) = fixed.next() else {
@@ -155,17 +160,21 @@ fn copartitioned_count(
         return Err(unequal(external));
     }
     match fixed.find(|it| *it.1 != count) {
-        Some((name, own)) => Err(format!(
-            "Number of partitions [{own}] of repartition topic [{}] doesn't match number of \
-             partitions [{count}] of the source topic.",
-            shown(name)
-        )),
+        Some((name, own)) => Err(Misaligned {
+            detail: format!(
+                "Number of partitions [{own}] of repartition topic [{}] doesn't match number of \
+                 partitions [{count}] of the source topic.",
+                shown(name)
+            ),
+        }),
         None => Ok(count),
     }
 }
 
-fn unequal(topics: &ByName<'_>) -> String {
+fn unequal(topics: &ByName<'_>) -> Misaligned {
     let counts = topics.iter().map(|(name, count)| format!("{}={count}", shown(name)));
     let counts = listed(counts, ", ", NAMES_SHOWN_MAX);
-    format!("Following topics do not have the same number of partitions: [{{{counts}}}]")
+    let detail =
+        format!("Following topics do not have the same number of partitions: [{{{counts}}}]");
+    Misaligned { detail }
 }

@@ -1,5 +1,6 @@
 //! The actions of members, producers, misbehaving clients and administrators.
 
+use anyhow::Result;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::leave_group::{LeaveGroupRequest, MemberIdentity};
@@ -161,7 +162,7 @@ impl World {
     }
 
     /// Writes a transaction marker. A commit counts as acknowledged once the whole log is durable.
-    pub(super) fn end_transaction(&mut self) -> Result<(), String> {
+    pub(super) fn end_transaction(&mut self) -> Result<()> {
         let producer_id = self.random.below(4) as i64;
         let committed = self.random.chance(2, 3);
         self.step(Event::EndTransaction { producer_id, producer_epoch: 0, committed });

@@ -37,6 +37,6 @@ fn seeds() {
 #[test]
 fn runs_replay() {
     for seed in 0..5 {
-        assert_eq!(World::run(seed), World::run(seed));
+        assert_eq!(World::run(seed).unwrap(), World::run(seed).unwrap());
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Result, anyhow, bail};
+
 use crate::group::records::GroupRecord;
 use crate::group::tests::Entry;
 
@@ -63,30 +65,30 @@ impl Model {
         generation: i32,
         owner: &str,
         partitions: &[i32],
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         let life = Model::life(log, group);
         let last = self.generations.entry(life.clone()).or_insert(generation);
         if generation < *last {
-            return Err(format!("generations grow: {group} told of {generation} after {last}"));
+            bail!("generations grow: {group} told of {generation} after {last}");
         }
         *last = generation;
         for partition in partitions {
             let key = (life.clone(), generation, *partition);
             let known = self.owners.entry(key).or_insert_with(|| owner.to_owned());
             if known != owner {
-                return Err(format!(
+                bail!(
                     "one owner: {group}-{partition} in generation {generation}: {known}, {owner}"
-                ));
+                );
             }
         }
         Ok(())
     }
 
     /// Checks that an accepted heartbeat is not from an old generation.
-    pub fn alive(&mut self, log: &[Entry], group: &str, generation: i32) -> Result<(), String> {
+    pub fn alive(&mut self, log: &[Entry], group: &str, generation: i32) -> Result<()> {
         match self.generations.get(&Model::life(log, group)) {
             Some(last) if generation < *last => {
-                Err(format!("generations grow: a heartbeat of {generation} passes after {last}"))
+                Err(anyhow!("generations grow: a heartbeat of {generation} passes after {last}"))
             }
             _ => Ok(()),
         }
@@ -101,10 +103,10 @@ impl Model {
     }
 
     /// Checks an offset that a client fetched.
-    pub fn read(&self, place: &Place, offset: i64) -> Result<(), String> {
+    pub fn read(&self, place: &Place, offset: i64) -> Result<()> {
         match self.acked.get(place) {
             Some(acked) if offset < *acked => {
-                Err(format!("offsets stay: {place:?} is {offset} after {acked}"))
+                Err(anyhow!("offsets stay: {place:?} is {offset} after {acked}"))
             }
             _ => Ok(()),
         }

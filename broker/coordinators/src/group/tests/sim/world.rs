@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use anyhow::{Context, Result, anyhow, bail};
 use ringlog_simulation::Random;
 use ringlog_wire::ErrorCode;
 
@@ -81,7 +82,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn run(seed: u64) -> Result<Tally, String> {
+    pub fn run(seed: u64) -> Result<Tally> {
         let mut world = World::new(seed);
         let steps = world.random.range(100..500);
         for _ in 0..steps {
@@ -181,25 +182,20 @@ impl World {
     }
 
     /// Makes some of the pending steps durable and delivers their replies.
-    pub(super) fn settle(&mut self) -> Result<(), String> {
+    pub(super) fn settle(&mut self) -> Result<()> {
         for _ in 0..self.random.below(self.flight.len() as u64 + 1) {
             let Some((end, commands)) = self.flight.pop_front() else { break };
             self.durable = end;
             for (to, response) in commands.into_iter().map(reply) {
                 let wait = self.waits.remove(&to);
-                let wait = wait.ok_or_else(|| format!("one answer: {to:?} is answered twice"))?;
+                let wait = wait.with_context(|| format!("one answer: {to:?} is answered twice"))?;
                 self.told(end, wait, response)?;
             }
         }
         Ok(())
     }
 
-    pub(super) fn told(
-        &mut self,
-        end: usize,
-        wait: Wait,
-        response: Response,
-    ) -> Result<(), String> {
+    pub(super) fn told(&mut self, end: usize, wait: Wait, response: Response) -> Result<()> {
         match (wait, response) {
             (Wait::Member(who), Response::Join(told)) => {
                 self.figures.fenced += u64::from(told.error_code == ErrorCode::FencedInstanceId);
@@ -251,13 +247,13 @@ impl World {
                 }
             }
             (Wait::Other, _) => {}
-            (wait, response) => return Err(format!("one answer: {wait:?} is told {response:?}")),
+            (wait, response) => bail!("one answer: {wait:?} is told {response:?}"),
         }
         Ok(())
     }
 
     /// Performs one random action.
-    fn act(&mut self) -> Result<(), String> {
+    fn act(&mut self) -> Result<()> {
         match self.random.below(100) {
             0..60 => self.member_acts(),
             60..68 => self.pass(),
@@ -288,14 +284,14 @@ impl World {
     }
 
     /// Crashes the coordinator. Some non-durable records survive, but their replies are lost.
-    pub(super) fn crash(&mut self) -> Result<(), String> {
+    pub(super) fn crash(&mut self) -> Result<()> {
         self.figures.crashes += 1;
         let mut left: BTreeSet<Ticket> = BTreeSet::new();
         let mut left_twice = |ticket: Ticket| {
             if left.insert(ticket) {
                 Ok(())
             } else {
-                Err(format!("one answer: {ticket:?} is handed out twice"))
+                Err(anyhow!("one answer: {ticket:?} is handed out twice"))
             }
         };
         self.groups.unload().into_iter().try_for_each(&mut left_twice)?;
@@ -315,7 +311,7 @@ impl World {
         self.model.cut(end);
         self.open.retain(|open| open.at <= end);
         if !left.iter().eq(self.waits.keys()) {
-            return Err(format!("one answer: {left:?} are left of {:?}", self.waits.keys()));
+            bail!("one answer: {left:?} are left of {:?}", self.waits.keys());
         }
         for wait in std::mem::take(&mut self.waits).into_values() {
             if let Wait::Member(who) = wait {
@@ -328,20 +324,20 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn compare(&self) -> Result<(), String> {
+    pub(super) fn compare(&self) -> Result<()> {
         let again = read(&self.config, &self.log);
         if again.offsets.all() != self.groups.offsets.all() {
-            return Err("replay: the log has other offsets".to_owned());
+            bail!("replay: the log has other offsets");
         }
         let here = written(&self.groups);
         let there = written(&again);
         if !here.keys().eq(there.keys()) {
-            return Err(format!("replay: {:?} here, {:?} there", here.keys(), there.keys()));
+            bail!("replay: {:?} here, {:?} there", here.keys(), there.keys());
         }
         for (group, here) in here {
             let there = &there[&group];
             if here.is_some() && here != *there {
-                return Err(format!("replay: {here:?} here, {there:?} there"));
+                bail!("replay: {here:?} here, {there:?} there");
             }
         }
         Ok(())
