@@ -7,7 +7,6 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use ringlog_coordinators::group::share::PartitionId;
 use ringlog_coordinators::share::state::{NO_START_OFFSET, StateError};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::Operation::Describe;
@@ -30,14 +29,14 @@ pub enum Wanted {
     /// All that have a state, according to the group coordinator of this partition.
     All(TopicPartition),
     /// These partitions, each once and in order.
-    These(Vec<PartitionId>),
+    These(Vec<TopicPartition>),
 }
 
 /// How far a share group has come in one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct ShareOffset {
     /// The partition.
-    pub partition: PartitionId,
+    pub partition: TopicPartition,
     /// The start offset, or [`NO_START_OFFSET`].
     pub start_offset: i64,
     /// The leader epoch in the state.
@@ -105,7 +104,7 @@ fn wanted(
         let indexes = topic.partitions.into_iter();
         let (list, error) = match view.topic(&topic.topic_name) {
             Ok(Some((_, known))) => {
-                partitions.extend(indexes.map(|index| (known.id, index)));
+                partitions.extend(indexes.map(|index| TopicPartition { topic: known.id, index }));
                 continue;
             }
             Ok(None) => (&mut *answered, ErrorCode::None),
@@ -142,22 +141,23 @@ fn completed(
     };
     let described = |it: &ShareOffset| match it.lag {
         Ok(lag) => Partition {
-            partition_index: it.partition.1,
+            partition_index: it.partition.index,
             start_offset: it.start_offset,
             leader_epoch: it.leader_epoch,
             lag,
             ..Partition::default()
         },
-        Err(code) => failed(it.partition.1, code),
+        Err(code) => failed(it.partition.index, code),
     };
-    let topics = offsets.chunk_by(|a, b| a.partition.0 == b.partition.0).filter_map(|offsets| {
-        let topic = world.image.topic(offsets[0].partition.0)?;
-        view.may_describe(&topic.name).then(|| Topic {
-            topic_name: topic.name.to_string(),
-            topic_id: topic.id,
-            partitions: offsets.iter().map(described).collect(),
-        })
-    });
+    let topics =
+        offsets.chunk_by(|a, b| a.partition.topic == b.partition.topic).filter_map(|offsets| {
+            let topic = world.image.topic(offsets[0].partition.topic)?;
+            view.may_describe(&topic.name).then(|| Topic {
+                topic_name: topic.name.to_string(),
+                topic_id: topic.id,
+                partitions: offsets.iter().map(described).collect(),
+            })
+        });
     group.topics.splice(..0, topics);
     group
 }

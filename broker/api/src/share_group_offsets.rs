@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_coordinators::group::share::{PartitionId, StateResults};
+use ringlog_coordinators::group::share::StateResults;
 use ringlog_coordinators::group::{GroupError, share};
 use ringlog_coordinators::share::state::{NO_START_OFFSET, StateError};
+use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::Operation::{Delete, Read};
 use ringlog_metadata::access::{Operation, Resource};
 use ringlog_wire::api::alter_share_group_offsets::{
@@ -116,7 +117,8 @@ pub fn alter(
         };
         for topic in &mut responses {
             for partition in topic.partitions.iter_mut().filter(|it| it.error_code.is_none()) {
-                if let Some(result) = results.get(&(topic.topic_id, partition.partition_index)) {
+                let of = TopicPartition { topic: topic.topic_id, index: partition.partition_index };
+                if let Some(result) = results.get(&of) {
                     (partition.error_code, partition.error_message) =
                         code_and_message(result.clone());
                 }
@@ -129,7 +131,7 @@ pub fn alter(
 fn check_offset(
     topic: Result<(Uuid, i32), ErrorCode>,
     asked: &AlterShareGroupOffsetsRequestPartition,
-) -> Result<PartitionId, StateError> {
+) -> Result<TopicPartition, StateError> {
     let (id, count) = topic.map_err(explained)?;
     if !(0..count).contains(&asked.partition_index) {
         return Err(explained(ErrorCode::UnknownTopicOrPartition));
@@ -138,7 +140,7 @@ fn check_offset(
         let message = Some("The start offset must be -1 or more.".to_owned());
         return Err(StateError { code: ErrorCode::InvalidRequest, message });
     }
-    Ok((id, asked.partition_index))
+    Ok(TopicPartition { topic: id, index: asked.partition_index })
 }
 
 /// Answers a DeleteShareGroupOffsets request.
@@ -192,7 +194,10 @@ fn deleted(
     id: Result<Uuid, ErrorCode>,
     results: &StateResults,
 ) -> DeleteShareGroupOffsetsResponseTopic {
-    let of = |id| results.range((id, 0)..=(id, i32::MAX)).map(|(_, result)| result);
+    let of = |topic| {
+        let partition = |index| TopicPartition { topic, index };
+        results.range(partition(0)..=partition(i32::MAX)).map(|(_, result)| result)
+    };
     let (topic_id, result) = match id {
         Ok(id) if of(id).next().is_some() => (id, of(id).try_for_each(Clone::clone)),
         Ok(_) => {

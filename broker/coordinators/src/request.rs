@@ -3,6 +3,7 @@
 //! Between shards, all requests travel as [`CoordinatorRequest`] and all responses as [`Answer`].
 //! So the code that queues and routes them is compiled only once.
 
+use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{
@@ -101,7 +102,7 @@ pairs! {
         share::Event::Heartbeat, group::Response::Share, share::Response::Heartbeat;
     share::Describe => share_group_describe::DescribedGroup:
         share::Event::Describe, group::Response::Share, share::Response::Describe;
-    share::Initialized => Vec<share::PartitionId>:
+    share::Initialized => Vec<TopicPartition>:
         share::Event::Initialized, group::Response::Share, share::Response::Initialized;
     share::AlterOffsets => Result<share::StateResults, GroupError>:
         share::Event::AlterOffsets, group::Response::Share, share::Response::Offsets;

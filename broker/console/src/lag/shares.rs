@@ -59,8 +59,11 @@ impl Shares {
 }
 
 fn keys_of(group: &GroupSummary) -> impl Iterator<Item = ShareKey> {
-    let key = |&(topic, partition): &_| ShareKey { group: group.id.clone(), topic, partition };
-    group.share_partitions.iter().map(key)
+    group.share_partitions.iter().map(|of| ShareKey {
+        group: group.id.clone(),
+        topic: of.topic,
+        partition: of.index,
+    })
 }
 
 /// Asks for one piece at a time, through each shard in turn.

@@ -3,6 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use ringlog_metadata::TopicPartition;
 use ringlog_wire::Uuid;
 
 use super::Groups;
@@ -32,9 +33,9 @@ pub struct GroupSummary {
     pub is_active: bool,
     /// The existing topics in which the group has committed offsets.
     pub topics: Vec<TopicOffsets>,
-    /// The topic ids and indexes, in order, of the partitions for which a share group has state.
+    /// The partitions for which a share group has state, in order.
     /// The share coordinators know how far the group has come in them.
-    pub share_partitions: Vec<(Uuid, i32)>,
+    pub share_partitions: Vec<TopicPartition>,
 }
 
 /// The offsets that a group has committed in one topic.

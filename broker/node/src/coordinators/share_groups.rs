@@ -2,9 +2,10 @@
 //! of its call at once.
 
 use ringlog_coordinators::group::share;
-use ringlog_coordinators::group::share::{PartitionId, StateCall, StateResults};
+use ringlog_coordinators::group::share::{StateCall, StateResults};
 use ringlog_coordinators::share::state::{ShareKey, StateResult};
 use ringlog_coordinators::{Event, group};
+use ringlog_metadata::TopicPartition;
 use ringlog_partition::slab::{GroupCallKey, LogKey};
 
 use super::{Coordinators, GroupCall};
@@ -23,8 +24,8 @@ impl Coordinators {
             outstanding: requests.len(),
             results: StateResults::new(),
         });
-        for (id @ (topic, partition), request) in requests {
-            let key = ShareKey { group: group.clone(), topic, partition };
+        for (id, request) in requests {
+            let key = ShareKey { group: group.clone(), topic: id.topic, partition: id.index };
             cx.emit(event::Event::AskShareState(StateCaller::Group(call, id), key, request));
         }
     }
@@ -41,7 +42,7 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         key: GroupCallKey,
-        partition: PartitionId,
+        partition: TopicPartition,
         result: StateResult,
     ) {
         let Some(call) = self.group_calls.get_mut(key) else { return };

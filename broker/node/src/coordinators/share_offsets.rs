@@ -14,7 +14,7 @@ use ringlog_api::describe_share_group_offsets::{
     ShareOffset, ShareOffsets, ShareOffsetsCall, Wanted,
 };
 use ringlog_api::{PARTITIONS_MAX, ReplyTo};
-use ringlog_coordinators::group::share::{self, PartitionId};
+use ringlog_coordinators::group::share;
 use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest, StateResult};
 use ringlog_coordinators::{Answer, TypedRequest};
 use ringlog_metadata::TopicPartition;
@@ -58,7 +58,7 @@ struct Call {
     /// The offsets whose lag can be computed.
     done: Vec<Progress>,
     /// The ends of the logs. `None` until the leaders are asked.
-    ends: Option<BTreeMap<PartitionId, Result<i64, ErrorCode>>>,
+    ends: Option<BTreeMap<TopicPartition, Result<i64, ErrorCode>>>,
     /// The number of questions that are not answered yet.
     outstanding: usize,
 }
@@ -147,7 +147,7 @@ impl ShareOffsetCalls {
         cx: &mut Context<'_>,
         key: ShareOffsetsKey,
         at: usize,
-        partitions: Result<Vec<PartitionId>, ErrorCode>,
+        partitions: Result<Vec<TopicPartition>, ErrorCode>,
     ) {
         let Some(call) = self.calls.get_mut(key) else { return };
         let count = partitions.as_ref().map_or(0, Vec::len);
@@ -166,7 +166,7 @@ impl ShareOffsetCalls {
             Ok(all) => {
                 call.charge.set(call.charge.bytes() + count * ENTRY_BYTES);
                 call.entries += entries;
-                for (entry, &(topic, partition)) in all.iter().enumerate() {
+                for (entry, &TopicPartition { topic, index: partition }) in all.iter().enumerate() {
                     if cx.world.image.partition(topic, partition).is_none() {
                         continue;
                     }
@@ -211,7 +211,7 @@ impl ShareOffsetCalls {
     /// One broker has answered for the partitions that it leads.
     pub fn ends_found(&mut self, cx: &mut Context<'_>, key: ShareOffsetsKey, ends: Ends) {
         if let Some(known) = self.calls.get_mut(key).and_then(|call| call.ends.as_mut()) {
-            known.extend(ends.into_iter().map(|(of, end)| ((of.topic, of.index), end)));
+            known.extend(ends);
         }
         self.answered(cx, key);
     }
@@ -242,10 +242,10 @@ impl ShareOffsetCalls {
 impl Call {
     fn ask_leaders(&mut self, cx: &mut Context<'_>, call: ShareOffsetsKey) {
         let offsets = self.offsets.iter().flatten().flatten();
-        let wanted: BTreeSet<PartitionId> =
+        let wanted: BTreeSet<TopicPartition> =
             offsets.filter(|it| it.lag.is_err()).map(|it| it.partition).collect();
         let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
-        for (topic, index) in wanted {
+        for TopicPartition { topic, index } in wanted {
             let image = &cx.world.image;
             if let Some((known, partition)) = image.topic(topic).zip(image.partition(topic, index))
                 && partition.leader >= 0

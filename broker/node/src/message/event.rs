@@ -9,7 +9,6 @@ use ringlog_api::fetch::Fetched;
 use ringlog_api::outcome::Wrapped;
 use ringlog_api::partitions::{Found, OffsetFound};
 use ringlog_coordinators::Markers;
-use ringlog_coordinators::group::share::PartitionId;
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::{ShareKey, StateRequest, StateResult};
 use ringlog_metadata::TopicPartition;
@@ -70,7 +69,7 @@ pub enum StateCaller {
     /// The question of the metrics that has this key.
     Metrics(ProgressCallKey),
     /// The call of a share group with this key, for one of its partitions.
-    Group(GroupCallKey, PartitionId),
+    Group(GroupCallKey, TopicPartition),
     /// A DescribeShareGroupOffsets request, with the positions of a group and of its partition.
     Offsets(ShareOffsetsKey, usize, usize),
 }

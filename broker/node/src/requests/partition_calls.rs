@@ -468,7 +468,7 @@ impl PartitionCalls {
 fn replica<'a>(
     cx: &'a mut Context<'_>,
     place: Place,
-) -> Result<(Key, &'a mut Partition<LogMemory>), ErrorCode> {
+) -> Result<(LogKey, &'a mut Partition<LogMemory>), ErrorCode> {
     let slot = match place {
         Place::Leader(slot) | Place::Follower(slot) => slot,
         Place::Failed => return Err(ErrorCode::KafkaStorageError),

@@ -12,16 +12,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use ringlog_metadata::TopicPartition;
 use ringlog_wire::Uuid;
 
-use super::PartitionId;
 use crate::group::assignor::Partitions;
 
 /// Kafka's name for this assignor.
 pub(super) const NAME: &str = "simple";
 
 /// The partitions that may be assigned, by topic name. Each topic has at least one, in order.
-pub(super) type Assignable<'a> = BTreeMap<&'a str, Vec<PartitionId>>;
+pub(super) type Assignable<'a> = BTreeMap<&'a str, Vec<TopicPartition>>;
 
 /// What the assignor knows of a member.
 #[derive(Clone, Copy)]
@@ -39,10 +39,10 @@ pub(super) fn assign(topics: &Assignable<'_>, members: &[Subscriber<'_>]) -> Vec
             subscribers.entry(name).or_default().push(at);
         }
     }
-    let mut pools: Vec<(Vec<PartitionId>, Vec<usize>)> =
+    let mut pools: Vec<(Vec<TopicPartition>, Vec<usize>)> =
         subscribers.into_iter().map(|(name, of)| (topics[name].clone(), of)).collect();
     if !pools.is_empty() && pools.iter().all(|(_, of)| of.len() == members.len()) {
-        let mut all: Vec<PartitionId> = pools.into_iter().flat_map(|(it, _)| it).collect();
+        let mut all: Vec<TopicPartition> = pools.into_iter().flat_map(|(it, _)| it).collect();
         all.sort_unstable();
         pools = vec![(all, (0..members.len()).collect())];
     }
@@ -54,7 +54,8 @@ pub(super) fn assign(topics: &Assignable<'_>, members: &[Subscriber<'_>]) -> Vec
         let previous: Vec<_> = of.iter().map(|at| positions(&pool, members[*at])).collect();
         for (at, share) in of.into_iter().zip(divide(pool.len(), previous)) {
             loads[at] += share.len();
-            for (topic, index) in share.into_iter().map(|position| pool[position]) {
+            for TopicPartition { topic, index } in share.into_iter().map(|position| pool[position])
+            {
                 targets[at].entry(topic).or_default().insert(index);
             }
         }
@@ -63,10 +64,12 @@ pub(super) fn assign(topics: &Assignable<'_>, members: &[Subscriber<'_>]) -> Vec
 }
 
 /// The positions in a sorted `pool` of the partitions that a member had.
-fn positions(pool: &[PartitionId], member: Subscriber<'_>) -> VecDeque<usize> {
-    let topics = pool[0].0..=pool[pool.len() - 1].0;
+fn positions(pool: &[TopicPartition], member: Subscriber<'_>) -> VecDeque<usize> {
+    let topics = pool[0].topic..=pool[pool.len() - 1].topic;
     let had = member.previous.into_iter().flat_map(|it| it.range::<Uuid, _>(topics.clone()));
-    let had = had.flat_map(|(topic, indexes)| indexes.iter().map(move |index| (*topic, *index)));
+    let had = had.flat_map(|(&topic, indexes)| {
+        indexes.iter().map(move |&index| TopicPartition { topic, index })
+    });
     had.filter_map(|partition| pool.binary_search(&partition).ok()).collect()
 }
 

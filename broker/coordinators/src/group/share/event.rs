@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringlog_metadata::TopicPartition;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::share_group_describe::{DescribedGroup, Member};
 use ringlog_wire::api::share_group_heartbeat::{
@@ -14,11 +15,8 @@ use crate::group::rules::assignment_bytes;
 use crate::group::{Client, GroupError};
 use crate::share::state::{StateError, StateRequest};
 
-/// A topic id and a partition index.
-pub type PartitionId = (Uuid, i32);
-
 /// The result of each request of a [`StateCall`].
-pub type StateResults = BTreeMap<PartitionId, Result<(), StateError>>;
+pub type StateResults = BTreeMap<TopicPartition, Result<(), StateError>>;
 
 /// Requests to the share coordinator. The runtime answers all of them with one
 /// [`Event::StateAnswered`], unless it unloads the group coordinator first.
@@ -27,7 +25,7 @@ pub struct StateCall {
     /// The group id.
     pub group: Arc<str>,
     /// One request for each partition. There is at least one.
-    pub requests: Vec<(PartitionId, StateRequest)>,
+    pub requests: Vec<(TopicPartition, StateRequest)>,
 }
 
 /// An input for a share group.
@@ -77,7 +75,7 @@ pub struct AlterOffsets {
     /// The group id.
     pub group_id: String,
     /// The new start offset of each partition.
-    pub offsets: BTreeMap<PartitionId, i64>,
+    pub offsets: BTreeMap<TopicPartition, i64>,
 }
 
 /// DeleteShareGroupOffsets.
@@ -104,7 +102,7 @@ pub enum Response {
     /// The result for one group of a ShareGroupDescribe.
     Describe(DescribedGroup),
     /// The existing partitions that have a state, in order. Other kinds of group have none.
-    Initialized(Vec<PartitionId>),
+    Initialized(Vec<TopicPartition>),
     /// The result of altering or deleting offsets. A topic that had no state to delete is left out.
     Offsets(Result<StateResults, GroupError>),
 }

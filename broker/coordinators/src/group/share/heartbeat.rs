@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ringlog_metadata::TopicPartition;
 use ringlog_metadata::group_config::ShareSettings;
 use ringlog_wire::api::share_group_heartbeat::{
     Assignment, EPOCH_JOIN, EPOCH_LEAVE, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
@@ -11,7 +12,7 @@ use ringlog_wire::api::share_group_heartbeat::{
 use super::assignor::{self, Assignable, Subscriber};
 use super::replay::partitions_bytes;
 use super::states::States;
-use super::{Current, Member, Metadata, PartitionId, ShareGroup, records};
+use super::{Current, Member, Metadata, ShareGroup, records};
 use crate::TopicsView;
 use crate::group::assignor::Partitions;
 use crate::group::membership::GroupMember;
@@ -25,7 +26,7 @@ pub(super) struct Change {
     /// By how many bytes the group's memory grows.
     pub growth: isize,
     /// The requests to the share coordinator that follow the records.
-    pub requests: Vec<(PartitionId, StateRequest)>,
+    pub requests: Vec<(TopicPartition, StateRequest)>,
 }
 
 impl Change {
@@ -106,7 +107,7 @@ impl ShareGroup {
             // All records of an added partition are newer than the subscription (KAFKA-20742).
             let start =
                 |topic| if self.own.states.has_started(topic) { 0 } else { NO_START_OFFSET };
-            let offsets = missing.into_iter().map(|partition| (partition, start(partition.0)));
+            let offsets = missing.into_iter().map(|partition| (partition, start(partition.topic)));
             self.initialize(now.topics, epoch, offsets, &mut change)?;
         }
 
@@ -136,7 +137,7 @@ impl ShareGroup {
         before: &BTreeSet<String>,
         after: &BTreeSet<String>,
         change: &mut Change,
-    ) -> (i32, Vec<PartitionId>) {
+    ) -> (i32, Vec<TopicPartition>) {
         let is_retry_due = self.own.retry_ms.is_some_and(|at_ms| at_ms <= now.now_ms);
         if before == after && self.is_compared(now.topics) && !is_retry_due {
             return (self.epoch, Vec::new());
@@ -176,7 +177,7 @@ impl ShareGroup {
     }
 
     fn assignable<'a>(&self, names: &BTreeSet<&'a str>, view: &dyn TopicsView) -> Assignable<'a> {
-        let has_state = |it: &PartitionId| self.own.states.is_initialized(*it);
+        let has_state = |it: &TopicPartition| self.own.states.is_initialized(*it);
         let topics = names.iter().map(|name| (*name, partitions_of(name, view).filter(has_state)));
         let topics = topics.map(|(name, partitions)| (name, Vec::from_iter(partitions)));
         topics.filter(|(_, partitions)| !partitions.is_empty()).collect()
@@ -185,8 +186,11 @@ impl ShareGroup {
     /// Whether the target assignment lacks a partition of these topics that has a state.
     fn has_unassigned(&self, names: &BTreeSet<&str>, view: &dyn TopicsView) -> bool {
         let topics = self.target.values().flatten();
-        let assigned: BTreeSet<PartitionId> =
-            topics.flat_map(|(id, indexes)| indexes.iter().map(move |it| (*id, *it))).collect();
+        let assigned: BTreeSet<TopicPartition> = topics
+            .flat_map(|(&topic, indexes)| {
+                indexes.iter().map(move |&index| TopicPartition { topic, index })
+            })
+            .collect();
         self.assignable(names, view).values().flatten().any(|it| !assigned.contains(it))
     }
 
@@ -244,8 +248,13 @@ impl Current {
 }
 
 /// All partitions of the topic `name`, if it exists.
-fn partitions_of(name: &str, view: &dyn TopicsView) -> impl Iterator<Item = PartitionId> + use<> {
-    view.named(name).into_iter().flat_map(|(id, count)| (0..count).map(move |index| (id, index)))
+fn partitions_of(
+    name: &str,
+    view: &dyn TopicsView,
+) -> impl Iterator<Item = TopicPartition> + use<> {
+    view.named(name)
+        .into_iter()
+        .flat_map(|(topic, count)| (0..count).map(move |index| TopicPartition { topic, index }))
 }
 
 fn assignment(partitions: &Partitions) -> Assignment {

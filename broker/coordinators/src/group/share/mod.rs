@@ -32,9 +32,10 @@ mod tests;
 use std::collections::BTreeSet;
 
 pub use event::{
-    AlterOffsets, DeleteOffsets, Describe, Event, Heartbeat, Initialized, PartitionId, Response,
-    StateCall, StateResults,
+    AlterOffsets, DeleteOffsets, Describe, Event, Heartbeat, Initialized, Response, StateCall,
+    StateResults,
 };
+use ringlog_metadata::TopicPartition;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_group_describe::{DescribedGroup, Member as DescribedMember};
 use states::States;
@@ -108,7 +109,7 @@ pub(super) struct Share {
 
 impl ShareGroup {
     /// The existing partitions for which the group has state, in order.
-    pub fn partitions(&self, view: &dyn TopicsView) -> Vec<PartitionId> {
+    pub fn partitions(&self, view: &dyn TopicsView) -> Vec<TopicPartition> {
         self.own.states.existing(view)
     }
 

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringlog_metadata::TopicPartition;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::heartbeat::Change;
-use super::{PartitionId, Purpose, ShareGroup, StateResults, records};
+use super::{Purpose, ShareGroup, StateResults, records};
 use crate::TopicsView;
 use crate::group::{GroupError, GroupRecord, Now, rules};
 use crate::share::state::StateRequest;
@@ -42,7 +43,7 @@ impl ShareGroup {
 
     /// Whether an earlier request to initialize one of these partitions may still arrive at the
     /// share coordinator. The next request then needs a new group epoch.
-    pub(super) fn is_unfinished(&self, partitions: &[PartitionId]) -> bool {
+    pub(super) fn is_unfinished(&self, partitions: &[TopicPartition]) -> bool {
         partitions.iter().any(|it| self.own.states.is_initializing(*it))
     }
 
@@ -51,12 +52,12 @@ impl ShareGroup {
         &self,
         view: &dyn TopicsView,
         state_epoch: i32,
-        offsets: impl Iterator<Item = (PartitionId, i64)>,
+        offsets: impl Iterator<Item = (TopicPartition, i64)>,
         change: &mut Change,
     ) -> Result<(), GroupError> {
         let mut states = self.own.states.clone();
         for (partition, start_offset) in offsets {
-            let (name, _) = view.with_id(partition.0).expect("the topic was looked up");
+            let (name, _) = view.with_id(partition.topic).expect("the topic was looked up");
             states.begin_initializing(name, partition);
             change
                 .requests
@@ -74,10 +75,11 @@ impl ShareGroup {
     pub(super) fn alter_offsets(
         &self,
         view: &dyn TopicsView,
-        offsets: BTreeMap<PartitionId, i64>,
+        offsets: BTreeMap<TopicPartition, i64>,
     ) -> Result<Change, GroupError> {
         self.check_idle()?;
-        let exists = |(id, index): &PartitionId| view.with_id(*id).is_some_and(|it| *index < it.1);
+        let exists =
+            |it: &TopicPartition| view.with_id(it.topic).is_some_and(|(_, count)| it.index < count);
         if !offsets.keys().all(exists) {
             // The shard that has checked the request has older or newer metadata.
             return Err(try_again("A topic is being created or deleted."));
@@ -89,7 +91,7 @@ impl ShareGroup {
     }
 
     /// A group epoch that is higher than that of any unfinished initialization of `partitions`.
-    fn epoch_after(&self, partitions: Vec<PartitionId>, change: &mut Change) -> i32 {
+    fn epoch_after(&self, partitions: Vec<TopicPartition>, change: &mut Change) -> i32 {
         if !self.is_unfinished(&partitions) {
             return self.epoch;
         }
@@ -113,7 +115,8 @@ impl ShareGroup {
             if let Some((_, count)) = view.with_id(topic)
                 && states.begin_deleting(topic)
             {
-                change.requests.extend((0..count).map(|it| ((topic, it), StateRequest::Delete)));
+                let partitions = (0..count).map(|index| TopicPartition { topic, index });
+                change.requests.extend(partitions.map(|it| (it, StateRequest::Delete)));
             }
         }
         // The new states no longer say which initializations are unfinished.
@@ -132,19 +135,20 @@ impl ShareGroup {
         let mut change = Change::default();
         let mut states = self.own.states.clone();
         let failed: BTreeSet<Uuid> =
-            results.iter().filter(|(_, it)| it.is_err()).map(|((topic, _), _)| *topic).collect();
+            results.iter().filter(|(_, it)| it.is_err()).map(|(of, _)| of.topic).collect();
         for (partition, _) in results.iter().filter(|(_, result)| result.is_ok()) {
             match purpose {
                 // A topic starts as a whole. Otherwise the next attempt would take the failed
                 // partitions for added ones, and the group would get all their old records.
                 Purpose::Subscription
-                    if failed.contains(&partition.0) && !states.has_started(partition.0) => {}
+                    if failed.contains(&partition.topic)
+                        && !states.has_started(partition.topic) => {}
                 Purpose::Subscription | Purpose::AlterOffsets(_) => {
                     states.end_initializing(*partition)
                 }
-                _ if failed.contains(&partition.0) => {}
+                _ if failed.contains(&partition.topic) => {}
                 Purpose::DeleteOffsets(_) | Purpose::DeleteGroup(_) => {
-                    states.forget(partition.0);
+                    states.forget(partition.topic);
                 }
             }
         }

@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringlog_metadata::TopicPartition;
 use ringlog_wire::Uuid;
 use ringlog_wire::records::share_group::{
     ShareGroupStatePartitionMetadataValue, TopicInfo, TopicPartitionsInfo,
 };
 
-use super::PartitionId;
 use super::replay::topic_bytes;
 use crate::TopicsView;
 
@@ -35,13 +35,13 @@ pub(super) struct States {
     deleting: BTreeMap<Uuid, String>,
 }
 
-fn has(topics: &Topics, (topic, index): PartitionId) -> bool {
-    topics.get(&topic).is_some_and(|topic| topic.indexes.contains(&index))
+fn has(topics: &Topics, partition: TopicPartition) -> bool {
+    topics.get(&partition.topic).is_some_and(|topic| topic.indexes.contains(&partition.index))
 }
 
-fn add(topics: &mut Topics, name: &str, (topic, index): PartitionId) {
+fn add(topics: &mut Topics, name: &str, partition: TopicPartition) {
     let new = || Topic { name: name.to_owned(), indexes: BTreeSet::new() };
-    topics.entry(topic).or_insert_with(new).indexes.insert(index);
+    topics.entry(partition.topic).or_insert_with(new).indexes.insert(partition.index);
 }
 
 impl States {
@@ -82,16 +82,18 @@ impl States {
     /// The number of partitions that have a state or are getting one.
     pub fn count(&self) -> usize {
         let begun = self.initializing.iter();
-        let begun = begun.flat_map(|(id, it)| it.indexes.iter().map(move |at| (*id, *at)));
+        let begun = begun.flat_map(|(&topic, it)| {
+            it.indexes.iter().map(move |&index| TopicPartition { topic, index })
+        });
         let initialized = self.initialized.values().map(|topic| topic.indexes.len());
         begun.filter(|it| !self.is_initialized(*it)).count() + initialized.sum::<usize>()
     }
 
-    pub fn is_initializing(&self, partition: PartitionId) -> bool {
+    pub fn is_initializing(&self, partition: TopicPartition) -> bool {
         has(&self.initializing, partition)
     }
 
-    pub fn is_initialized(&self, partition: PartitionId) -> bool {
+    pub fn is_initialized(&self, partition: TopicPartition) -> bool {
         has(&self.initialized, partition)
     }
 
@@ -106,22 +108,23 @@ impl States {
     }
 
     /// The existing partitions that have a state, in order.
-    pub fn existing(&self, view: &dyn TopicsView) -> Vec<PartitionId> {
+    pub fn existing(&self, view: &dyn TopicsView) -> Vec<TopicPartition> {
         let all = self.initialized.iter().flat_map(|(id, Topic { indexes, .. })| {
             let count = view.with_id(*id).map_or(0, |(_, count)| count);
-            indexes.range(0..count).map(move |index| (*id, *index))
+            indexes.range(0..count).map(move |&index| TopicPartition { topic: *id, index })
         });
         all.collect()
     }
 
     /// Notes that a partition of the topic `name` is about to be initialized.
-    pub fn begin_initializing(&mut self, name: &str, partition: PartitionId) {
-        self.deleting.remove(&partition.0);
+    pub fn begin_initializing(&mut self, name: &str, partition: TopicPartition) {
+        self.deleting.remove(&partition.topic);
         add(&mut self.initializing, name, partition);
     }
 
     /// Notes a successful initialization, unless the topic was forgotten meanwhile.
-    pub fn end_initializing(&mut self, partition @ (topic, index): PartitionId) {
+    pub fn end_initializing(&mut self, partition: TopicPartition) {
+        let TopicPartition { topic, index } = partition;
         let Some(Topic { name, indexes }) = self.initializing.get_mut(&topic) else { return };
         add(&mut self.initialized, name, partition);
         indexes.remove(&index);

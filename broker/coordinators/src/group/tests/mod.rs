@@ -50,7 +50,9 @@ pub(super) use crate::test_topics::{Topics, uuid};
 /// once.
 macro_rules! ask {
     ($bench:expr, $name:ident { $($fields:tt)* }) => {
-        match $bench.ask(|to| $crate::group::Event::$name(to, $crate::group::$name { $($fields)* })) {
+        match $bench.ask(|to| {
+            $crate::group::Event::$name(to, $crate::group::$name { $($fields)* })
+        }) {
             $crate::group::Response::$name(response) => response,
             other => panic!("{other:?} answers another request"),
         }

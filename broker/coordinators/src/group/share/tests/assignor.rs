@@ -9,7 +9,9 @@ use crate::group::assignor::Partitions;
 use crate::group::share::assignor::{Assignable, Subscriber, assign};
 
 fn topics(counts: &[i32]) -> Assignable<'static> {
-    let topic = |(number, count): (u128, &i32)| (0..*count).map(|it| (uuid(number), it)).collect();
+    let topic = |(number, count): (u128, &i32)| {
+        (0..*count).map(|index| TopicPartition { topic: uuid(number), index }).collect()
+    };
     ["a", "b", "c"].into_iter().zip((1..).zip(counts).map(topic)).collect()
 }
 
@@ -24,8 +26,11 @@ fn of_all(topics: &Assignable<'_>, count: usize, previous: &[Partitions]) -> Vec
     assign(topics, &(0..count).map(member).collect::<Vec<_>>())
 }
 
-fn pairs(target: &Partitions) -> BTreeSet<PartitionId> {
-    target.iter().flat_map(|(id, indexes)| indexes.iter().map(|it| (*id, *it))).collect()
+fn pairs(target: &Partitions) -> BTreeSet<TopicPartition> {
+    target
+        .iter()
+        .flat_map(|(id, indexes)| indexes.iter().map(|&index| TopicPartition { topic: *id, index }))
+        .collect()
 }
 
 fn check_balance(topics: &Assignable<'_>, targets: &[Partitions]) {

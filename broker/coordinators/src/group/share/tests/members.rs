@@ -185,7 +185,7 @@ fn an_id_belongs_to_one_kind_of_group() {
     it.ask(|to| Event::Commit(to, Commit { version: 8, request: commits("a", &[(0, 7)]) }));
     let refused = it.beat("m", 0, &["a"]);
     assert_eq!(refused.error_message.as_deref(), Some("Group g is not a share group."));
-    for ticket in [it.alter(&[(a(0), 1)]), it.delete_offsets(&[a(0).0])] {
+    for ticket in [it.alter(&[(a(0), 1)]), it.delete_offsets(&[a(0).topic])] {
         assert_eq!(it.outcome(ticket), Some(ErrorCode::GroupIdNotFound));
     }
 }

@@ -9,14 +9,13 @@ mod sim;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
+use ringlog_metadata::TopicPartition;
 use ringlog_wire::api::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{
-    AlterOffsets, DeleteOffsets, Event, Heartbeat, PartitionId, Response, ShareGroup, StateResults,
-};
+use super::{AlterOffsets, DeleteOffsets, Event, Heartbeat, Response, ShareGroup, StateResults};
 use crate::group::kind::Group;
 use crate::group::tests::{Bench, client, uuid};
 use crate::group::{self, GroupRecord};
@@ -37,7 +36,7 @@ impl ShareGroup {
 struct Fixture {
     bench: Bench,
     /// The share coordinator's state epoch and start offset of each partition.
-    states: BTreeMap<PartitionId, (i32, i64)>,
+    states: BTreeMap<TopicPartition, (i32, i64)>,
 }
 
 impl Deref for Fixture {
@@ -78,7 +77,7 @@ impl Fixture {
     /// Deletes a topic. The group coordinator `hears` of it, unless it is loading.
     fn delete_topic(&mut self, name: &str, hears: bool) {
         let id = self.topics.delete(name);
-        self.states.retain(|(topic, _), _| *topic != id);
+        self.states.retain(|partition, _| partition.topic != id);
         if hears {
             let name = name.to_owned();
             self.step(group::Event::TopicsDeleted(vec![group::DeletedTopic { name, id }]));
@@ -117,7 +116,7 @@ impl Fixture {
         }
     }
 
-    fn alter(&mut self, offsets: &[(PartitionId, i64)]) -> Ticket {
+    fn alter(&mut self, offsets: &[(TopicPartition, i64)]) -> Ticket {
         let group_id = "g".into();
         let offsets = offsets.iter().copied().collect();
         self.send(|to| {
@@ -150,8 +149,12 @@ impl Fixture {
     }
 
     /// Does what the share coordinator does with one request.
-    fn serve(&mut self, partition: PartitionId, request: &StateRequest) -> Result<(), ErrorCode> {
-        self.topics.with_id(partition.0).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    fn serve(
+        &mut self,
+        partition: TopicPartition,
+        request: &StateRequest,
+    ) -> Result<(), ErrorCode> {
+        self.topics.with_id(partition.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         match *request {
             StateRequest::Initialize { state_epoch, start_offset } => {
                 if self.states.get(&partition).is_some_and(|(epoch, _)| *epoch > state_epoch) {
@@ -165,7 +168,7 @@ impl Fixture {
         Ok(())
     }
 
-    fn answer(&mut self, results: Vec<(PartitionId, Result<(), ErrorCode>)>) {
+    fn answer(&mut self, results: Vec<(TopicPartition, Result<(), ErrorCode>)>) {
         let error = |code| StateError { code, message: None };
         let results: StateResults =
             results.into_iter().map(|(partition, it)| (partition, it.map_err(error))).collect();
@@ -173,7 +176,7 @@ impl Fixture {
     }
 
     /// Serves the call in flight, except that the requests for the partitions `failing` fail.
-    fn finish(&mut self, failing: &[PartitionId]) {
+    fn finish(&mut self, failing: &[TopicPartition]) {
         let requests = self.call.take().expect("a call").requests.into_iter();
         let results = requests.map(|(partition, request)| {
             if failing.contains(&partition) {
@@ -226,17 +229,23 @@ fn heartbeat(member: &str, member_epoch: i32) -> ShareGroupHeartbeatRequest {
 }
 
 /// The partitions in a response, if it has an assignment.
-fn assigned(response: &ShareGroupHeartbeatResponse) -> Option<Vec<PartitionId>> {
+fn assigned(response: &ShareGroupHeartbeatResponse) -> Option<Vec<TopicPartition>> {
     let topics = response.assignment.as_ref()?.topic_partitions.iter();
-    Some(topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect())
+    Some(
+        topics
+            .flat_map(|it| {
+                it.partitions.iter().map(|&index| TopicPartition { topic: it.topic_id, index })
+            })
+            .collect(),
+    )
 }
 
 /// A partition of the topic `a`.
-fn a(index: i32) -> PartitionId {
-    (uuid(1), index)
+fn a(index: i32) -> TopicPartition {
+    TopicPartition { topic: uuid(1), index }
 }
 
 /// The partition of the topic `b`.
-fn b() -> PartitionId {
-    (uuid(2), 0)
+fn b() -> TopicPartition {
+    TopicPartition { topic: uuid(2), index: 0 }
 }

@@ -14,7 +14,7 @@ fn used() -> Fixture {
     it
 }
 
-fn initialized(it: &mut Fixture) -> Vec<PartitionId> {
+fn initialized(it: &mut Fixture) -> Vec<TopicPartition> {
     match it
         .ask(|to| group::Event::Share(Event::Initialized(to, Initialized { group_id: "g".into() })))
     {
@@ -90,7 +90,7 @@ fn offsets_are_altered_only_in_an_empty_group_and_may_create_it() {
     it.beat("m", 0, &["a"]);
     it.finish(&[]);
     assert_eq!((it.states[&a(0)], it.states[&a(1)]), ((2, 0), (1, 7)));
-    for ticket in [it.alter(&[(a(1), 8)]), it.delete_offsets(&[b().0]), it.delete_group()] {
+    for ticket in [it.alter(&[(a(1), 8)]), it.delete_offsets(&[b().topic]), it.delete_group()] {
         assert_eq!(it.outcome(ticket), Some(ErrorCode::NonEmptyGroup));
     }
 }
@@ -98,10 +98,10 @@ fn offsets_are_altered_only_in_an_empty_group_and_may_create_it() {
 #[test]
 fn deleted_offsets_begin_anew() {
     let mut it = used();
-    let deleting = it.delete_offsets(&[a(0).0]);
+    let deleting = it.delete_offsets(&[a(0).topic]);
     it.finish(&[]);
     assert_eq!((it.outcome(deleting), initialized(&mut it)), (Some(NONE), vec![b()]));
-    let again = it.delete_offsets(&[a(0).0]);
+    let again = it.delete_offsets(&[a(0).topic]);
     let nothing = group::Response::Share(Response::Offsets(Ok(StateResults::new())));
     assert_eq!(it.answers.remove(&again), Some(nothing));
     it.beat("m", 0, &["a", "b"]);

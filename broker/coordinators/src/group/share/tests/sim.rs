@@ -32,7 +32,7 @@ struct Actor {
     topics: Vec<&'static str>,
     /// Whether the next heartbeat names the topics.
     is_full: bool,
-    assigned: Vec<PartitionId>,
+    assigned: Vec<TopicPartition>,
 }
 
 struct Sim {
@@ -42,11 +42,11 @@ struct Sim {
     /// The operator's requests that have no response yet.
     waiting: Vec<Ticket>,
     /// Initializations that will still arrive, each with the number of its call.
-    late: Vec<(u64, PartitionId, StateRequest)>,
+    late: Vec<(u64, TopicPartition, StateRequest)>,
     /// The number of the call that has initialized each partition last.
-    initialized_by: BTreeMap<PartitionId, u64>,
+    initialized_by: BTreeMap<TopicPartition, u64>,
     /// The partitions that members have read since their topic's offsets were last deleted.
-    read: BTreeSet<PartitionId>,
+    read: BTreeSet<TopicPartition>,
     calls: u64,
     is_quiet: bool,
 }
@@ -155,7 +155,7 @@ impl Sim {
         }
         let Some(partitions) = assigned(&response) else { return };
         for partition in &partitions {
-            let Some((name, _)) = self.it.topics.with_id(partition.0) else { continue };
+            let Some((name, _)) = self.it.topics.with_id(partition.topic) else { continue };
             assert!(actor.topics.contains(&name), "{name} is not subscribed");
             assert!(self.it.states.contains_key(partition), "{partition:?} has no state");
             self.read.insert(*partition);
@@ -177,7 +177,7 @@ impl Sim {
         let Some((topic, count)) = self.it.topics.named(NAMES[self.random.index(3)]) else {
             return;
         };
-        let partition = (topic, self.random.index(count as usize) as i32);
+        let partition = TopicPartition { topic, index: self.random.index(count as usize) as i32 };
         self.waiting.push(match self.random.below(4) {
             0 => self.it.delete_group(),
             1 => self.it.delete_offsets(&[topic]),
@@ -203,7 +203,7 @@ impl Sim {
     }
 
     /// Serves the requests of the call in flight, with faults.
-    fn serve_requests(&mut self) -> Option<Vec<(PartitionId, Result<(), ErrorCode>)>> {
+    fn serve_requests(&mut self) -> Option<Vec<(TopicPartition, Result<(), ErrorCode>)>> {
         let requests = self.it.call.take()?.requests;
         self.calls += 1;
         let is_faulty = !self.is_quiet && self.random.chance(1, 2);
@@ -228,7 +228,7 @@ impl Sim {
     fn serve(
         &mut self,
         call: u64,
-        id: PartitionId,
+        id: TopicPartition,
         request: &StateRequest,
     ) -> Result<(), ErrorCode> {
         self.it.serve(id, request)?;
@@ -257,7 +257,7 @@ impl Sim {
         assert_eq!(self.it.group().map(|it| it.members.len()), Some(self.actors.len()));
         for (name, (topic, count)) in &self.it.topics.by_name {
             let subscribers = self.actors.iter().filter(|it| it.topics.contains(&name.as_str()));
-            for partition in (0..*count).map(|index| (*topic, index)) {
+            for partition in (0..*count).map(|index| TopicPartition { topic: *topic, index }) {
                 let is_read = self.actors.iter().any(|it| it.assigned.contains(&partition));
                 assert_eq!(is_read, subscribers.clone().next().is_some(), "{name} {partition:?}");
             }
