@@ -676,12 +676,8 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: LogKey) {
 /// Opens and recovers a log before the shards start. It blocks. `has_copies` says that the log
 /// exists and has other replicas, from which lost segments can be fetched again.
 ///
-/// The recovery is generic, so it is compiled in the crate that calls it. That must be this crate,
-/// because the program's crate is not optimised.
-///
 /// # Errors
 /// Those of [`Log::open_with`].
-#[inline(never)]
 pub fn open_at_start(
     disk: &mut dyn Disk,
     dir: &str,
