@@ -293,14 +293,14 @@ impl ProducerTable {
         let is_coordinator = origin == Origin::Coordinator;
         let Some(entry) = self.producers.get(&batch.producer_id) else {
             let of_version_2 = origin == Origin::ClientOfVersion2 && batch.transactional;
-            return match self.has_room() {
-                _ if of_version_2 && batch.first_sequence != 0 => {
-                    let found = batch.first_sequence;
-                    Err(ProducerError::OutOfOrderSequence { expected: 0, found })
-                }
-                true => Ok(Verdict::Append),
-                false => Err(ProducerError::TableFull),
-            };
+            if of_version_2 && batch.first_sequence != 0 {
+                let found = batch.first_sequence;
+                return Err(ProducerError::OutOfOrderSequence { expected: 0, found });
+            }
+            if !self.has_room() {
+                return Err(ProducerError::TableFull);
+            }
+            return Ok(Verdict::Append);
         };
         if !is_coordinator
             && batch.epoch == entry.epoch

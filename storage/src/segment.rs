@@ -190,15 +190,16 @@ impl<C: Chunk> Segment<C> {
 /// Reads both index files of a closed segment.
 pub(crate) fn decode_indexes(
     base_offset: i64,
-    files: (&[u8], &[u8]),
+    offset_file: &[u8],
+    time_file: &[u8],
     index_bytes_max: u64,
     end_offset: i64,
     size: u64,
 ) -> Result<SegmentIndexes, IndexError> {
-    let bytes_max = index_bytes_max.max(files.0.len() as u64) as usize;
-    let offset = OffsetIndex::decode(base_offset, files.0, bytes_max, end_offset, size)?;
-    let bytes_max = index_bytes_max.max(files.1.len() as u64 + 12) as usize;
-    let time = TimeIndex::decode(base_offset, files.1, bytes_max, end_offset)?;
+    let bytes_max = index_bytes_max.max(offset_file.len() as u64) as usize;
+    let offset = OffsetIndex::decode(base_offset, offset_file, bytes_max, end_offset, size)?;
+    let bytes_max = index_bytes_max.max(time_file.len() as u64 + 12) as usize;
+    let time = TimeIndex::decode(base_offset, time_file, bytes_max, end_offset)?;
     Ok(SegmentIndexes::restored(offset, time))
 }
 

@@ -42,7 +42,7 @@ pub use stream::Seen;
 
 use deflate::Encoder;
 use record::walk_records;
-use stream::{Walked, walk_stream};
+use stream::{Walked, walk_stream, walk_whole};
 
 const BASE_OFFSET_AT: usize = 0;
 const LENGTH_AT: usize = BASE_OFFSET_AT + size_of::<i64>();
@@ -338,20 +338,18 @@ impl<'a> Batch<'a> {
     #[cold]
     fn walk_stream(&self, codecs: &mut Codecs) -> Result<WalkSummary, BatchError> {
         let (mut stream, _) = codecs.open(self.header.compression()?, self.body())?;
-        match walk_stream(&self.header, &mut stream, true, &mut |_| Ok(()), |_| false)? {
-            Walked::Whole(summary) => Ok(summary),
-            Walked::At(_) => unreachable!("nothing ends the walk"),
-        }
+        walk_whole(&self.header, &mut stream, true, &mut |_| Ok(()))
     }
 
     /// The first record that is `wanted`, compressed or not. Offset deltas may have gaps.
     pub fn find(
         &self,
         codecs: &mut Codecs,
-        wanted: impl FnMut(&Seen) -> bool,
+        mut wanted: impl FnMut(&Seen) -> bool,
     ) -> Result<Option<Seen>, BatchError> {
         let (mut stream, _) = codecs.open(self.header.compression()?, self.body())?;
-        match walk_stream(&self.header, &mut stream, false, &mut |_| Ok(()), wanted)? {
+        let until = |seen| wanted(&seen).then_some(seen);
+        match walk_stream(&self.header, &mut stream, false, &mut |_| Ok(()), until)? {
             Walked::Whole(_) => Ok(None),
             Walked::At(seen) => Ok(Some(seen)),
         }
@@ -367,20 +365,21 @@ impl<'a> Batch<'a> {
         level: i32,
         bytes_max: usize,
     ) -> Result<(WalkSummary, BatchHeader), BatchError> {
-        self.rewrite(codecs, (to, level), bytes_max, true)
+        self.rewrite(codecs, to, level, bytes_max, true)
     }
 
     /// Decompresses the batch. Unlike in [`Batch::recompress`], offset deltas may have gaps, as
     /// compaction leaves them.
     pub fn open(&self, codecs: &mut Codecs, bytes_max: usize) -> Result<BatchHeader, BatchError> {
-        let (_, header) = self.rewrite(codecs, (Compression::None, -1), bytes_max, false)?;
+        let (_, header) = self.rewrite(codecs, Compression::None, -1, bytes_max, false)?;
         Ok(header)
     }
 
     fn rewrite(
         &self,
         codecs: &mut Codecs,
-        (to, level): (Compression, i32),
+        to: Compression,
+        level: i32,
         bytes_max: usize,
         gapless: bool,
     ) -> Result<(WalkSummary, BatchHeader), BatchError> {
@@ -388,8 +387,7 @@ impl<'a> Batch<'a> {
         let (mut stream, deflate) = codecs.open(self.header.compression()?, self.body())?;
         let mut encoder = Encoder::new(deflate, to, level, bytes_max)?;
         let mut tee = |bytes: &[u8]| encoder.put(bytes);
-        let walked = walk_stream(&self.header, &mut stream, gapless, &mut tee, |_| false)?;
-        let Walked::Whole(summary) = walked else { unreachable!("nothing ends the walk") };
+        let summary = walk_whole(&self.header, &mut stream, gapless, &mut tee)?;
         encoder.finish()?;
         let header = BatchHeader {
             attributes: self.header.attributes & !COMPRESSION_MASK | to as i16,

@@ -130,12 +130,14 @@ impl<'a> Call<'a> {
         refuses_from: i16,
         decision: impl FnOnce(&mut Controller, i64, &Q, &mut Batches) -> R,
     ) -> Handled {
-        let client = (&*request.principal.name, request.client_id.unwrap_or_default());
+        let user = &*request.principal.name;
+        let client_id = request.client_id.unwrap_or_default();
         let may_refuse = request.version >= refuses_from;
         let mut throttle_ms = 0;
         let mut answer = self.administer(request, |it, now_ms, asked, out| {
             let decide = |it: &mut Controller| decision(it, now_ms, asked, out);
-            let (response, ms) = it.with_mutation_quota(now_ms, client, may_refuse, decide);
+            let (response, ms) =
+                it.with_mutation_quota(now_ms, user, client_id, may_refuse, decide);
             throttle_ms = ms;
             response
         })?;
@@ -333,8 +335,9 @@ pub(crate) fn unregister_broker(call: &mut Call<'_>, request: &Request<'_>) -> H
 
 pub(crate) fn unregister_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     let UnregisterControllerRequest { controller_id: id } = read(request)?;
-    let asked = (id, call.node.quorum.voters().iter().any(|voter| voter.id == id));
-    let done = call.try_decide(|it, now_ms, out| it.unregister_controller(now_ms, asked, out));
+    let is_voter = call.node.quorum.voters().iter().any(|voter| voter.id == id);
+    let done =
+        call.try_decide(|it, now_ms, out| it.unregister_controller(now_ms, id, is_voter, out));
     let explained = |code: ErrorCode| match code {
         ErrorCode::InvalidRequest => (code, "Remove the controller from the voters first.".into()),
         _ => (code, code.name().into()),

@@ -151,8 +151,11 @@ pub(crate) fn renew_on_controller(call: &mut Call<'_>, request: &Request<'_>) ->
     let wall_ms = call.wall_ms;
     call.administer(request, |controller, now_ms, body: &RenewDelegationTokenRequest, out| {
         let caller = TokenCaller { principal: request.principal, now_ms, wall_ms };
-        let asked = (&body.hmac[..], body.renew_period_ms);
-        renewal(check_login(request).and_then(|()| controller.renew_token(caller, asked, out)))
+        renewal(
+            check_login(request).and_then(|()| {
+                controller.renew_token(caller, &body.hmac, body.renew_period_ms, out)
+            }),
+        )
     })
 }
 
@@ -160,8 +163,9 @@ pub(crate) fn expire_on_controller(call: &mut Call<'_>, request: &Request<'_>) -
     let wall_ms = call.wall_ms;
     call.administer(request, |controller, now_ms, body: &ExpireDelegationTokenRequest, out| {
         let caller = TokenCaller { principal: request.principal, now_ms, wall_ms };
-        let asked = (&body.hmac[..], body.expiry_time_period_ms);
-        expiry(check_login(request).and_then(|()| controller.expire_token(caller, asked, out)))
+        expiry(check_login(request).and_then(|()| {
+            controller.expire_token(caller, &body.hmac, body.expiry_time_period_ms, out)
+        }))
     })
 }
 

@@ -97,7 +97,7 @@ pub fn acks_of(acks: i16) -> Option<Acks> {
 /// A reason to refuse every partition of a request.
 pub fn refuse_all(view: &RequestView<'_>) -> Option<ProduceError> {
     if acks_of(view.acks()).is_none() {
-        return Some((ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1.").into());
+        return Some(ProduceError::new(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1."));
     }
     None
 }
@@ -121,16 +121,16 @@ pub fn refuse_transaction(
     let (is_transactional, _, several) = producers_of(records.chain([landed]));
     if is_transactional && view.transactional_id().is_none() {
         let why = "Transactional records need a transactional id.";
-        return Some((ErrorCode::TransactionalIdAuthorizationFailed, why).into());
+        return Some(ProduceError::new(ErrorCode::TransactionalIdAuthorizationFailed, why));
     }
     if let Some(id) = view.transactional_id().filter(|_| is_transactional)
         && let Err(code) = guard.check(Operation::Write, Resource::transactional_id(id))
     {
-        return Some((code, message_of(code)).into());
+        return Some(ProduceError::new(code, message_of(code)));
     }
     if several {
         let why = "The request has transactional records from more than one producer id.";
-        return Some((ErrorCode::InvalidProducerIdMapping, why).into());
+        return Some(ProduceError::new(ErrorCode::InvalidProducerIdMapping, why));
     }
     None
 }

@@ -86,10 +86,14 @@ impl Image {
             MetadataRecord::RemoveAccessControlEntry(acl) => {
                 Arc::make_mut(&mut self.acls).remove(&acl.id);
             }
-            MetadataRecord::UserScramCredential(_)
-            | MetadataRecord::RemoveUserScramCredential(_)
-            | MetadataRecord::DelegationToken(_)
-            | MetadataRecord::RemoveDelegationToken(_) => self.security.apply(record),
+            MetadataRecord::UserScramCredential(record) => self.security.set_credential(record),
+            MetadataRecord::RemoveUserScramCredential(record) => {
+                self.security.remove_credential(&record.name, record.mechanism);
+            }
+            MetadataRecord::DelegationToken(record) => self.security.set_token(record),
+            MetadataRecord::RemoveDelegationToken(record) => {
+                self.security.remove_token(&record.token_id);
+            }
         }
         Ok(())
     }

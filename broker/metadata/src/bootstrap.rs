@@ -36,13 +36,13 @@ impl Node {
     /// This node as a voter.
     pub fn as_voter(&self) -> Voter {
         let Endpoint { name, host, port, .. } = &self.controller_endpoint;
-        voter(self.id, self.directory, name, (host.clone(), *port))
+        voter(self.id, self.directory, name, host, *port)
     }
 }
 
 /// A Ringlog voter with one listener.
-pub fn voter(id: i32, directory: Uuid, listener: &str, (host, port): (String, u16)) -> Voter {
-    let endpoints = vec![(listener.to_string(), host, port)];
+pub fn voter(id: i32, directory: Uuid, listener: &str, host: &str, port: u16) -> Voter {
+    let endpoints = vec![(listener.to_string(), host.to_string(), port)];
     Voter { id, directory, endpoints, kraft_versions: 0..=KRAFT_VERSION_MAX }
 }
 

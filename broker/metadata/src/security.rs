@@ -25,10 +25,10 @@ impl SecurityImage {
     /// An image of only the SCRAM credentials among `records`.
     pub fn of_users(records: &[MetadataRecord]) -> SecurityImage {
         let mut image = SecurityImage::default();
-        let users =
-            records.iter().filter(|it| matches!(it, MetadataRecord::UserScramCredential(_)));
-        for record in users {
-            image.apply(record);
+        for record in records {
+            if let MetadataRecord::UserScramCredential(credential) = record {
+                image.set_credential(credential);
+            }
         }
         image
     }
@@ -72,17 +72,20 @@ impl SecurityImage {
         }
     }
 
-    pub(crate) fn apply(&mut self, record: &MetadataRecord) {
-        use MetadataRecord::*;
-        let (key, removes) = match record {
-            UserScramCredential(user) => (Key::Scram(user.name.clone(), user.mechanism), false),
-            RemoveUserScramCredential(user) => {
-                (Key::Scram(user.name.clone(), user.mechanism), true)
-            }
-            DelegationToken(token) => (Key::Token(token.token_id.clone()), false),
-            RemoveDelegationToken(token) => (Key::Token(token.token_id.clone()), true),
-            _ => unreachable!("the image applies all other records itself"),
-        };
-        if removes { self.0.remove(&key) } else { self.0.insert(key, record.clone()) }
+    pub(crate) fn set_credential(&mut self, credential: &UserScramCredentialRecord) {
+        let key = Key::Scram(credential.name.clone(), credential.mechanism);
+        self.0.insert(key, credential.clone().into());
+    }
+
+    pub(crate) fn remove_credential(&mut self, user: &str, mechanism: i8) {
+        self.0.remove(&Key::Scram(user.into(), mechanism));
+    }
+
+    pub(crate) fn set_token(&mut self, token: &DelegationTokenRecord) {
+        self.0.insert(Key::Token(token.token_id.clone()), token.clone().into());
+    }
+
+    pub(crate) fn remove_token(&mut self, id: &str) {
+        self.0.remove(&Key::Token(id.into()));
     }
 }

@@ -75,10 +75,12 @@ pub enum Role {
 impl Role {
     /// The role of node `node_id`.
     pub fn of(node_id: i32, metadata: &PartitionImage) -> Role {
-        match metadata.replicas.contains(&node_id) {
-            true if metadata.leader == node_id => Role::Leader,
-            true => Role::Follower,
-            false => Role::NoReplica,
+        if !metadata.replicas.contains(&node_id) {
+            Role::NoReplica
+        } else if metadata.leader == node_id {
+            Role::Leader
+        } else {
+            Role::Follower
         }
     }
 }
@@ -325,7 +327,7 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Whether the producer's transaction is open here, and was verified under this claim.
-    fn continues_transaction(&self, (id, epoch): (i64, i16), claim: Claim<'_>) -> bool {
+    fn continues_transaction(&self, id: i64, epoch: i16, claim: Claim<'_>) -> bool {
         self.log.has_open_transaction(id, epoch) && self.verifications.is_confirmed(id, claim)
     }
 
@@ -338,7 +340,7 @@ impl<M: Memory> Partition<M> {
         claim: Claim<'_>,
     ) -> bool {
         self.is_subject_to_verification(header, origin)
-            && !self.continues_transaction((header.producer_id, header.producer_epoch), claim)
+            && !self.continues_transaction(header.producer_id, header.producer_epoch, claim)
     }
 
     /// Starts verifying a batch's transaction; returns the guard that the append must present.
@@ -354,8 +356,8 @@ impl<M: Memory> Partition<M> {
     }
 
     /// The verification request in flight for this producer and the claim of `guard`, if any.
-    pub fn verifying(&self, producer: (i64, i16), guard: Guard) -> Option<VerificationKey> {
-        self.verifications.in_flight(producer, guard)
+    pub fn verifying(&self, producer_id: i64, epoch: i16, guard: Guard) -> Option<VerificationKey> {
+        self.verifications.in_flight(producer_id, epoch, guard)
     }
 
     /// Whether any batch waits for a verification.
@@ -366,11 +368,12 @@ impl<M: Memory> Partition<M> {
     /// Records the verification request in flight under `guard`; `None` once it is answered.
     pub fn set_verifying(
         &mut self,
-        producer: (i64, i16),
+        producer_id: i64,
+        epoch: i16,
         guard: Guard,
         request: Option<VerificationKey>,
     ) {
-        self.verifications.set_in_flight(producer, guard, request);
+        self.verifications.set_in_flight(producer_id, epoch, guard, request);
     }
 
     /// Appends a client's checked batch under the present leader epoch. The caller has asked
@@ -417,7 +420,8 @@ impl<M: Memory> Partition<M> {
     /// Returns Kafka's error code. Nothing was appended.
     pub fn append_verified(
         &mut self,
-        (guard, origin): (Guard, Origin),
+        guard: Guard,
+        origin: Origin,
         now_ms: i64,
         memory: &mut impl Memory<Chunk = M::Chunk>,
         batch: &Batch<'_>,
@@ -488,14 +492,14 @@ impl<M: Memory> Partition<M> {
         claim: Claim<'_>,
     ) -> Result<Option<Guard>, ErrorCode> {
         self.check_producer_epoch(producer_id, producer_epoch)?;
-        if self.continues_transaction((producer_id, producer_epoch), claim) {
+        if self.continues_transaction(producer_id, producer_epoch, claim) {
             return Ok(None);
         }
         if !self.log.producers().may_take(producer_id) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         let guard =
-            self.verifications.begin_offsets_verification((producer_id, producer_epoch), claim);
+            self.verifications.begin_offsets_verification(producer_id, producer_epoch, claim);
         guard.map(Some).ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 

@@ -46,6 +46,11 @@ pub struct ProduceError {
 }
 
 impl ProduceError {
+    /// A refusal that names no records.
+    pub fn new(code: ErrorCode, why: &'static str) -> ProduceError {
+        ProduceError { code, why, records: Vec::new() }
+    }
+
     /// Whether the records decompress to more than [`Codecs::allow`] has allowed.
     pub fn is_over_allowance(&self) -> bool {
         *self == refuse(BatchError::Inflated { bytes_max: 0 })
@@ -59,12 +64,6 @@ pub struct RecordProblem {
     pub index: i32,
     /// What is wrong with the record.
     pub why: String,
-}
-
-impl From<(ErrorCode, &'static str)> for ProduceError {
-    fn from((code, why): (ErrorCode, &'static str)) -> ProduceError {
-        ProduceError { code, why, records: Vec::new() }
-    }
 }
 
 /// The context in which a batch is validated.
@@ -142,18 +141,30 @@ pub fn effort(records: &[u8], rules: &TopicRules) -> Option<u64> {
 /// batch are ignored.
 pub fn only_batch(records: &[u8], produce_version: i16) -> Result<Batch<'_>, ProduceError> {
     let Some((first, rest)) = next_batch(records)? else {
-        return Err((ErrorCode::InvalidRecord, "Expected one record batch, found none.").into());
+        return Err(ProduceError::new(
+            ErrorCode::InvalidRecord,
+            "Expected one record batch, found none.",
+        ));
     };
     if first[MAGIC_AT] != MAGIC as u8 {
-        return Err((ErrorCode::InvalidRecord, "Expected a record batch of magic 2.").into());
+        return Err(ProduceError::new(
+            ErrorCode::InvalidRecord,
+            "Expected a record batch of magic 2.",
+        ));
     }
     let (batch, _) = Batch::parse(first).map_err(refuse)?;
     let is_zstd = batch.header().compression() == Ok(Compression::Zstd);
     if is_zstd && produce_version < ZSTD_VERSION_MIN {
-        return Err((ErrorCode::UnsupportedCompressionType, "zstd needs Produce v7.").into());
+        return Err(ProduceError::new(
+            ErrorCode::UnsupportedCompressionType,
+            "zstd needs Produce v7.",
+        ));
     }
     if !rest.is_empty() && next_batch(rest)?.is_some() {
-        return Err((ErrorCode::InvalidRecord, "Expected exactly one record batch.").into());
+        return Err(ProduceError::new(
+            ErrorCode::InvalidRecord,
+            "Expected exactly one record batch.",
+        ));
     }
     Ok(batch)
 }
@@ -165,7 +176,7 @@ type BatchAndRest<'a> = (&'a [u8], &'a [u8]);
 fn next_batch(bytes: &[u8]) -> Result<Option<BatchAndRest<'_>>, ProduceError> {
     let Some(&[a, b, c, d]) = bytes.get(LENGTH_AT..OVERHEAD_BYTES) else { return Ok(None) };
     let length = i32::from_be_bytes([a, b, c, d]);
-    let corrupt = |why| Err((ErrorCode::CorruptMessage, why).into());
+    let corrupt = |why| Err(ProduceError::new(ErrorCode::CorruptMessage, why));
     let Some(length) = usize::try_from(length).ok().filter(|it| *it >= LENGTH_MIN_ANY) else {
         return corrupt("The batch's length field is invalid.");
     };
@@ -180,33 +191,32 @@ fn next_batch(bytes: &[u8]) -> Result<Option<BatchAndRest<'_>>, ProduceError> {
 fn check_header(batch: &Batch<'_>, rules: &TopicRules) -> Result<(), ProduceError> {
     let header = batch.header();
     assert!(header.size() >= HEADER_BYTES, "parse() checked it");
-    let refusal = if header.base_offset != 0 {
+    let (code, why) = if header.base_offset != 0 {
         (ErrorCode::InvalidRecord, "The base offset of a produced batch must be 0.")
     } else if header.size() > rules.message_bytes_max {
         (ErrorCode::MessageTooLarge, "The batch is larger than max.message.bytes.")
     } else {
         return Ok(());
     };
-    Err(refusal.into())
+    Err(ProduceError::new(code, why))
 }
 
 /// Validates the header's record and producer fields.
 fn check_header_fields(header: &BatchHeader) -> Result<(), ProduceError> {
-    use ErrorCode::InvalidRecord;
     let count = header.records_count;
     let is_idempotent = header.producer_id >= 0;
-    let refusal = if count <= 0 || header.last_offset_delta.checked_add(1) != Some(count) {
-        (InvalidRecord, "The batch's record count does not match its last offset delta.")
+    let why = if count <= 0 || header.last_offset_delta.checked_add(1) != Some(count) {
+        "The batch's record count does not match its last offset delta."
     } else if header.is_control() {
-        (InvalidRecord, "Clients may not write control records.")
+        "Clients may not write control records."
     } else if header.producer_id < NO_PRODUCER_ID || is_idempotent && header.producer_epoch < 0 {
-        (InvalidRecord, "The batch has an invalid producer id or producer epoch.")
+        "The batch has an invalid producer id or producer epoch."
     } else if is_idempotent && header.base_sequence < 0 {
-        (InvalidRecord, "An idempotent batch needs a base sequence.")
+        "An idempotent batch needs a base sequence."
     } else {
         return Ok(());
     };
-    Err(refusal.into())
+    Err(ProduceError::new(ErrorCode::InvalidRecord, why))
 }
 
 /// Validates a compressed batch that is stored unchanged. Returns its largest timestamp.
@@ -388,14 +398,14 @@ fn check_stated_timestamps(
         |timestamp| timestamp != NO_TIMESTAMP && !is_timestamp_in_range(timestamp, context);
     if limits && (is_off(header.max_timestamp) || is_off(header.base_timestamp)) {
         let why = "The batch's timestamps are outside the topic's range.";
-        return Err((ErrorCode::InvalidTimestamp, why).into());
+        return Err(ProduceError::new(ErrorCode::InvalidTimestamp, why));
     }
     Ok(())
 }
 
 /// Maps the errors of an unreadable batch to Kafka's error codes.
 fn refuse(error: BatchError) -> ProduceError {
-    let refusal = match error {
+    let (code, why) = match error {
         BatchError::Crc { .. } => (ErrorCode::CorruptMessage, "The batch's CRC does not match."),
         BatchError::Compression(_) => {
             (ErrorCode::UnsupportedCompressionType, "Unknown compression type.")
@@ -421,7 +431,7 @@ fn refuse(error: BatchError) -> ProduceError {
             (ErrorCode::InvalidRecord, "A record is malformed or does not match the batch header.")
         }
     };
-    refusal.into()
+    ProduceError::new(code, why)
 }
 
 #[cfg(test)]

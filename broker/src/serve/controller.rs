@@ -203,7 +203,7 @@ impl Founding {
 
 fn quorum_config(config: &Config, controller: &ControllerConfig, root: &Root) -> QuorumConfig {
     let voter = |(id, at): (&i32, &ringlog_wire::Address)| {
-        bootstrap::voter(*id, Uuid::ZERO, &controller.listener, at.host_port())
+        bootstrap::voter(*id, Uuid::ZERO, &controller.listener, &at.host, at.port)
     };
     // A single node also takes over a lone Apache node whose log names no voters.
     let own = config.is_own_quorum().then_some((&config.node_id, &controller.advertised));
@@ -387,7 +387,8 @@ pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> anyho
         id,
         root.directory,
         &controller.listener,
-        controller.advertised.host_port(),
+        &controller.advertised.host,
+        controller.advertised.port,
     );
     let work =
         force::sole_voter((clocks.wall_ms)(), &stored, image, survivor).map_err(in_dir(&config))?;

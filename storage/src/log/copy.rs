@@ -84,9 +84,6 @@ impl<M: Memory> Log<M> {
     }
 }
 
-/// The disk that has the log, and the disk that gets its copy.
-pub type Disks<'a> = (&'a mut dyn Disk, &'a mut dyn Disk);
-
 /// The progress of one copy.
 #[derive(Clone, Debug)]
 pub struct LogCopy {
@@ -140,7 +137,8 @@ impl LogCopy {
     /// outdated](LogCopy::is_outdated).
     pub fn step(
         &mut self,
-        (source, target): Disks<'_>,
+        source: &mut dyn Disk,
+        target: &mut dyn Disk,
         segment: Stored,
         bytes_max: u64,
     ) -> Result<(), CopyError> {
@@ -166,7 +164,7 @@ impl LogCopy {
         if is_closed {
             target.sync(&to)?;
             for name in COMPANIONS.map(|suffix| file_name(segment.base_offset, suffix)) {
-                let copied = self.copy_file((source, target), &name.to_string_lossy());
+                let copied = self.copy_file(source, target, &name.to_string_lossy());
                 // A file of an earlier segment with this name may remain, until `finish`.
                 copied.or_else(|it| {
                     if it.kind == DiskErrorKind::NotFound { Ok(()) } else { Err(it) }
@@ -177,7 +175,12 @@ impl LogCopy {
         Ok(())
     }
 
-    fn copy_file(&self, (source, target): Disks<'_>, name: &str) -> Result<(), DiskError> {
+    fn copy_file(
+        &self,
+        source: &mut dyn Disk,
+        target: &mut dyn Disk,
+        name: &str,
+    ) -> Result<(), DiskError> {
         let bytes = source.read_file(&self.from.join(name))?;
         let to = self.to.join(name);
         target.write_at(&to, 0, &bytes)?;
@@ -191,7 +194,8 @@ impl LogCopy {
     /// A disk has failed, or the log's files are not as expected. The copy must be given up.
     pub fn finish(
         &mut self,
-        (source, target): Disks<'_>,
+        source: &mut dyn Disk,
+        target: &mut dyn Disk,
         segments: &[Stored],
     ) -> Result<(), CopyError> {
         // The closing may have changed the companions of the last segment, even a closed one.
@@ -199,7 +203,7 @@ impl LogCopy {
         let earlier = segments.split_last().map_or(segments, |(_, earlier)| earlier);
         let finals: Vec<_> = earlier.iter().filter(is_final).map(|it| it.base_offset).collect();
         while let Some(segment) = self.next(segments) {
-            self.step((source, target), segment, FINISH_STEP_BYTES)?;
+            self.step(source, target, segment, FINISH_STEP_BYTES)?;
         }
         let sizes = target.list(&self.to)?.into_iter().map(|it| (it.name, it.size));
         let mut surplus: BTreeMap<_, _> = sizes.collect();
@@ -215,7 +219,7 @@ impl LogCopy {
             } else if segment.is_some() {
                 self.finish_segment(target, Path::new(name), *modified_ms, is_copied)?;
             } else if !is_copied {
-                self.copy_file((source, target), name)?;
+                self.copy_file(source, target, name)?;
             }
         }
         surplus.keys().try_for_each(|name| target.remove(&self.to.join(name)))?;

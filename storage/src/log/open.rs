@@ -237,12 +237,13 @@ fn settle<C: Chunk>(
     disk: &mut dyn Disk,
     dir: &Path,
     config: &LogConfig,
-    hints: (RecoveryHint, LookBack<'_>),
+    hint: RecoveryHint,
+    look_back: LookBack<'_>,
     listing: &Listing,
 ) -> Result<Outcome<C>, OpenError> {
     let mut corrected = Vec::new();
     loop {
-        let mut outcome = Attempt::settle(disk, dir, config, hints, listing)?;
+        let mut outcome = Attempt::settle(disk, dir, config, hint, look_back, listing)?;
         let Some(cut) = outcome.report.cut.filter(|it| it.reason == CutReason::Misplaced) else {
             outcome.report.corrected_offsets = corrected;
             return Ok(outcome);
@@ -333,7 +334,7 @@ impl<M: Memory> Log<M> {
         if !hint.clean && why == OpenReason::Recovery {
             forget_unflushed(disk, &dir, &listing, hint.recovery_point)?;
         }
-        let outcome = settle(disk, &dir, &config, (hint, look_back), &listing)?;
+        let outcome = settle(disk, &dir, &config, hint, look_back, &listing)?;
         // Old messages are the first of their log, unless its format was ever set back.
         let first = listing.segments.iter().find(|it| it.size > 0).map(|it| (it.base_offset, 0));
         let cut = outcome.report.cut.map(|cut| (cut.base_offset, cut.position));

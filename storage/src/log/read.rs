@@ -321,7 +321,7 @@ impl<M: Memory> Log<M> {
         }
         let base = segment.base_offset;
         let size = segment.size;
-        let indexes = decode_indexes(base, (index, timeindex), bytes_max, end_offset, size);
+        let indexes = decode_indexes(base, index, timeindex, bytes_max, end_offset, size);
         let indexes = indexes.unwrap_or_else(|_| SegmentIndexes::new(base, bytes_max as usize));
         segment.indexes = Indexes::Loaded(Box::new(indexes));
         self.keep_index(file);

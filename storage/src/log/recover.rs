@@ -105,7 +105,8 @@ impl<'a> Attempt<'a> {
         disk: &mut dyn Disk,
         dir: &Path,
         config: &LogConfig,
-        (hint, look_back): (RecoveryHint, LookBack<'_>),
+        hint: RecoveryHint,
+        look_back: LookBack<'_>,
         listing: &Listing,
     ) -> Result<Outcome<C>, OpenError> {
         let last_base = listing.segments.last().map_or(0, |last| last.base_offset);
@@ -118,7 +119,7 @@ impl<'a> Attempt<'a> {
         let mut is_first = true;
         loop {
             let trust = Trust { clean, trusted, anchor };
-            let outcome = Attempt::run(disk, dir, config, (trust, hint, look_back), listing)?;
+            let outcome = Attempt::run(disk, dir, config, trust, hint, look_back, listing)?;
             if outcome.report.cut.is_some_and(|cut| cut.reason == CutReason::Misplaced) {
                 return Ok(outcome);
             }
@@ -162,9 +163,12 @@ impl<'a> Attempt<'a> {
         disk: &mut dyn Disk,
         dir: &Path,
         config: &LogConfig,
-        (Trust { clean, trusted, anchor }, hint, look_back): (Trust, RecoveryHint, LookBack<'_>),
+        trust: Trust,
+        hint: RecoveryHint,
+        look_back: LookBack<'_>,
         listing: &Listing,
     ) -> Result<Outcome<C>, OpenError> {
+        let Trust { clean, trusted, anchor } = trust;
         let mut attempt = Attempt {
             scanner: Scanner::new(disk),
             dir,
@@ -284,7 +288,7 @@ impl<'a> Attempt<'a> {
         for (index, files) in listing.segments.iter().enumerate() {
             let next_base = listing.segments.get(index + 1).map(|next| next.base_offset);
             self.note_base(index, files.base_offset);
-            match self.segment(*files, next_base, (end, whole), scan_from)? {
+            match self.segment(*files, next_base, end, whole, scan_from)? {
                 Step::Kept(segment, next) => {
                     end = next;
                     whole = segment.size == files.size;
@@ -327,7 +331,8 @@ impl<'a> Attempt<'a> {
         &mut self,
         files: SegmentFiles,
         next_base: Option<i64>,
-        (end, whole): (i64, bool),
+        end: i64,
+        whole: bool,
         scan_from: i64,
     ) -> Result<Step<C>, OpenError> {
         let base_offset = files.base_offset;

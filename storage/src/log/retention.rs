@@ -33,9 +33,10 @@ impl<M: Memory> Log<M> {
         if !self.config.cleanup.delete || self.failure.is_some() || !is_local {
             return None;
         }
-        let limits = (self.config.retention.bytes, self.config.retention.ms);
+        let limits = self.config.retention;
         let age_ms = |segment: &Segment<M::Chunk>| segment.age_ms(now_ms);
-        let (start, expired) = self.find_expired(limits, high_watermark, age_ms)?;
+        let (start, expired) =
+            self.find_expired(limits.bytes, limits.ms, high_watermark, age_ms)?;
         self.roll_if_at_end(start);
         self.advance_log_start(start);
         Some(expired)
@@ -50,8 +51,8 @@ impl<M: Memory> Log<M> {
             ..0 => now_ms.saturating_sub(segment.modified_ms),
             age_ms => age_ms,
         };
-        let limits = (tiering.local_bytes, tiering.local_ms);
-        self.find_expired(limits, bound, age_ms).map(|(start, _)| start)
+        self.find_expired(tiering.local_bytes, tiering.local_ms, bound, age_ms)
+            .map(|(start, _)| start)
     }
 
     /// Deletes the local segments that have passed `local.retention.*` and end at or below
@@ -87,7 +88,8 @@ impl<M: Memory> Log<M> {
     /// below `bound`. Also returns the offset after them.
     fn find_expired(
         &self,
-        (bytes_max, age_ms_max): (Option<u64>, Option<i64>),
+        bytes_max: Option<u64>,
+        age_ms_max: Option<i64>,
         bound: i64,
         age_ms: impl Fn(&Segment<M::Chunk>) -> i64,
     ) -> Option<(i64, Expired)> {

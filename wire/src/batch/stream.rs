@@ -5,6 +5,8 @@
 //! by field, skipping its key and value. The work is bounded both by the header's record count and
 //! by the stream's decompression limit.
 
+use std::convert::Infallible;
+
 use super::inflate::{Stream, Tee};
 use super::record::{Cursor, RecordFacts, Tally, walk_record};
 use super::{BatchError, BatchHeader, WalkSummary};
@@ -26,22 +28,33 @@ pub struct Seen {
 }
 
 /// How a walk ended.
-pub(super) enum Walked {
+pub(super) enum Walked<T> {
     /// Every record was seen.
     Whole(WalkSummary),
-    /// The walk was ended at this record.
-    At(Seen),
+    /// The walk was ended at a record, with this result.
+    At(T),
 }
 
-/// Scans the records until `until` returns true, or to the end. With `dense`, each record's offset
-/// delta must equal its index. That holds for produced batches, but not for compacted batches.
-pub(super) fn walk_stream(
+/// Scans all records. See [`walk_stream`].
+pub(super) fn walk_whole(
     header: &BatchHeader,
     stream: &mut Stream<'_>,
     dense: bool,
     tee: &mut Tee<'_>,
-    mut until: impl FnMut(&Seen) -> bool,
-) -> Result<Walked, BatchError> {
+) -> Result<WalkSummary, BatchError> {
+    let Walked::Whole(summary) = walk_stream(header, stream, dense, tee, |_| None::<Infallible>)?;
+    Ok(summary)
+}
+
+/// Scans the records until `until` returns a result, or to the end. With `dense`, each record's
+/// offset delta must equal its index. That holds for produced batches, but not for compacted ones.
+pub(super) fn walk_stream<T>(
+    header: &BatchHeader,
+    stream: &mut Stream<'_>,
+    dense: bool,
+    tee: &mut Tee<'_>,
+    mut until: impl FnMut(Seen) -> Option<T>,
+) -> Result<Walked<T>, BatchError> {
     let count = u32::try_from(header.records_count)
         .map_err(|_| BatchError::RecordsCount(header.records_count))?;
     let mut tally = Tally::default();
@@ -59,8 +72,8 @@ pub(super) fn walk_stream(
             timestamp: header.base_timestamp.wrapping_add(facts.timestamp_delta),
             has_key: !facts.key_is_null,
         };
-        if until(&seen) {
-            return Ok(Walked::At(seen));
+        if let Some(found) = until(seen) {
+            return Ok(Walked::At(found));
         }
         tally.add(index, &facts);
     }

@@ -358,7 +358,8 @@ impl Controller {
     pub fn unregister_controller(
         &mut self,
         now_ms: i64,
-        (controller_id, is_voter): (i32, bool),
+        controller_id: i32,
+        is_voter: bool,
         out: &mut Batches,
     ) -> Result<(), ErrorCode> {
         if is_voter {

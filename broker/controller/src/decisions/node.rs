@@ -273,7 +273,7 @@ impl ControllerNode {
         for id in partition.observers.iter().map(|it| it.replica_id) {
             let endpoint = self.image().controllers.get(&id).and_then(|it| it.endpoints.first());
             if let Some(it) = endpoint.filter(|_| nodes.iter().all(|node| node.id != id)) {
-                nodes.push(bootstrap::voter(id, Uuid::ZERO, &it.name, (it.host.clone(), it.port)));
+                nodes.push(bootstrap::voter(id, Uuid::ZERO, &it.name, &it.host, it.port));
             }
         }
         describe_quorum::response(request, partition, &nodes)

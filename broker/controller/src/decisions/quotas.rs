@@ -64,7 +64,8 @@ impl Controller {
     pub fn with_mutation_quota<R>(
         &mut self,
         now_ms: i64,
-        (user, client_id): (&str, &str),
+        user: &str,
+        client_id: &str,
         understands_refusal: bool,
         decision: impl FnOnce(&mut Controller) -> R,
     ) -> (R, i32) {

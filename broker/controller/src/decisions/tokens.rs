@@ -96,7 +96,8 @@ impl Controller {
     pub fn renew_token(
         &mut self,
         caller: TokenCaller<'_>,
-        (hmac, asked_ms): (&[u8], i64),
+        hmac: &[u8],
+        asked_ms: i64,
         out: &mut Batches,
     ) -> Result<i64, ErrorCode> {
         let token = self.find_token(hmac)?;
@@ -115,7 +116,8 @@ impl Controller {
     pub fn expire_token(
         &mut self,
         caller: TokenCaller<'_>,
-        (hmac, period_ms): (&[u8], i64),
+        hmac: &[u8],
+        period_ms: i64,
         out: &mut Batches,
     ) -> Result<i64, ErrorCode> {
         let token = self.find_token(hmac)?;

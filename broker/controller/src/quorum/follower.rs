@@ -199,11 +199,11 @@ impl Quorum {
         }
         self.following.target = address;
         self.heard_from_leader(now_ms, leader.leader_id);
-        match from == self.log.last() {
-            true => self.copy(now_ms, data),
+        if from != self.log.last() {
             // The records are in the log already, and wait for the disk.
-            false => Ok(()),
+            return Ok(());
         }
+        self.copy(now_ms, data)
     }
 
     fn heard_from_leader(&mut self, now_ms: i64, leader: i32) {

@@ -83,7 +83,7 @@ pub fn decide(
         if let Some(difference) = difference(own, id, &cluster_id, answer) {
             return Verdict::Wait(format!("the node at {host}:{port} has {difference}"));
         }
-        founders.push(bootstrap::voter(id, answer.directory_id, listener, address.clone()));
+        founders.push(bootstrap::voter(id, answer.directory_id, listener, host, *port));
     }
     match voters.keys().next() {
         Some(lowest) if *lowest == own.node_id => Verdict::Found(founders, cluster_id),

@@ -66,7 +66,7 @@ fn mutations_over_the_quota_are_refused_or_throttled() {
         };
         let topics = names.iter().map(topic).collect();
         let request = CreateTopicsRequest { topics, ..Default::default() };
-        controller.with_mutation_quota(NOW_MS, (user, "c"), is_strict, |it| {
+        controller.with_mutation_quota(NOW_MS, user, "c", is_strict, |it| {
             it.create_topics(NOW_MS, &request, ids, &mut Batches::new()).errors()
         })
     };
@@ -78,14 +78,14 @@ fn mutations_over_the_quota_are_refused_or_throttled() {
 
     let topics = vec![CreatePartitionsTopic { name: "t".into(), count: 21, assignments: None }];
     let grow = CreatePartitionsRequest { topics, ..Default::default() };
-    let grown = controller.with_mutation_quota(NOW_MS, ("a", "c"), true, |it| {
+    let grown = controller.with_mutation_quota(NOW_MS, "a", "c", true, |it| {
         it.create_partitions(NOW_MS, &grow, out).errors()
     });
     assert_eq!(grown, (refused.clone(), 29_000));
     let topic_names = vec!["t".into(), "u".into()];
     let delete = DeleteTopicsRequest { topic_names, ..Default::default() };
     let later = NOW_MS + 29_000;
-    let deleted = controller.with_mutation_quota(later, ("a", "c"), true, |it| {
+    let deleted = controller.with_mutation_quota(later, "a", "c", true, |it| {
         it.delete_topics(later, &delete, out).errors()
     });
     assert_eq!(deleted, (refused, 20_000));

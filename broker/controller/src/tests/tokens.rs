@@ -59,10 +59,10 @@ fn a_new_controller_finds_tokens_by_their_secrets_until_they_are_removed() {
         first.create_token(caller(&alice), &request, id(number), &mut out).expect("a token").1
     });
     let mut second = controller_after(&[log, out.concat()].concat());
-    assert_eq!(second.renew_token(caller(&alice), (&lapsed, 5), &mut out), Ok(NOW_MS + 5));
-    let unknown = second.renew_token(caller(&alice), (&lapsed[1..], 5), &mut out);
+    assert_eq!(second.renew_token(caller(&alice), &lapsed, 5, &mut out), Ok(NOW_MS + 5));
+    let unknown = second.renew_token(caller(&alice), &lapsed[1..], 5, &mut out);
     assert_eq!(unknown, Err(ErrorCode::DelegationTokenNotFound));
-    assert_eq!(second.expire_token(caller(&alice), (&removed, -1), &mut out), Ok(NOW_MS));
+    assert_eq!(second.expire_token(caller(&alice), &removed, -1, &mut out), Ok(NOW_MS));
     second.remove_expired_tokens(NOW_MS, NOW_MS + LIFETIME_MS, &mut out);
     assert_eq!([removed, lapsed].map(|secret| second.token_ids.find(&secret)), [None, None]);
 }

@@ -72,7 +72,7 @@ pub fn summarize(delta: &Delta, sources: ConfigSources<'_>) -> BTreeMap<Change, 
             }
             let was_under = is_under_min_isr(before, &topic.name, old);
             let is_under = is_under_min_isr(sources, &topic.name, new);
-            for change in changes((old, was_under), (new, is_under)) {
+            for change in changes(old, was_under, new, is_under) {
                 summary.entry(change).or_default().push(format_args!("{}-{index}", topic.name));
             }
         }
@@ -83,8 +83,10 @@ pub fn summarize(delta: &Delta, sources: ConfigSources<'_>) -> BTreeMap<Change, 
 /// The differences between two states of a partition. Each comes with whether it is below
 /// `min.insync.replicas`.
 fn changes(
-    (old, was_under): (&PartitionImage, bool),
-    (new, is_under): (&PartitionImage, bool),
+    old: &PartitionImage,
+    was_under: bool,
+    new: &PartitionImage,
+    is_under: bool,
 ) -> impl Iterator<Item = Change> {
     let leader = match (old.leader, new.leader) {
         (from, to) if from == to => None,

@@ -232,10 +232,12 @@ impl Directories {
                     && (is_fit || condition.fitness.problem().is_none())
             };
             let should_leave = || {
-                let duty = match partition.leader == self.node_id {
-                    true if is_offline(of) => Duty::OfflineLeader,
-                    true => Duty::Leader,
-                    false => Duty::Follower,
+                let duty = if partition.leader != self.node_id {
+                    Duty::Follower
+                } else if is_offline(of) {
+                    Duty::OfflineLeader
+                } else {
+                    Duty::Leader
                 };
                 let replicas = partition.replicas.iter().zip(&partition.directories);
                 let successors = replicas.filter(is_successor).count();

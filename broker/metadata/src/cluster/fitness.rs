@@ -56,10 +56,12 @@ impl Symptoms {
         }
         self.full_ticks = if is_full { self.full_ticks + 1 } else { 0 };
         let silent_ticks = self.silent_ticks.iter().copied().max().unwrap_or(0);
-        let needed = match is_full {
-            true => FULL_RECOVERY_TICKS,
-            false if silent_ticks >= DOUBTFUL_TICKS => RECOVERY_TICKS,
-            false => 0,
+        let needed = if is_full {
+            FULL_RECOVERY_TICKS
+        } else if silent_ticks >= DOUBTFUL_TICKS {
+            RECOVERY_TICKS
+        } else {
+            0
         };
         self.recovery_ticks = needed.max(self.recovery_ticks.saturating_sub(1));
         let failing_ticks = self.failing.map_or(0, |source| self.silent_ticks[source]);

@@ -28,8 +28,10 @@ pub enum Side {
 /// [balances](balance) the cluster and adds the follower.
 pub fn rate(
     image: &Image,
-    (side, node_id): (Side, i32),
-    (topic, index): (&str, i32),
+    side: Side,
+    node_id: i32,
+    topic: &str,
+    index: i32,
     follower: i32,
 ) -> Option<i64> {
     let (replicas, rate) = match side {

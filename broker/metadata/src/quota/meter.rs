@@ -42,7 +42,8 @@ impl Meter {
     /// Looks up a client's quotas. `bucket` returns the bucket of a limit.
     pub fn new(
         quotas: &Quotas,
-        (user, client_id): (&str, &str),
+        user: &str,
+        client_id: &str,
         mut bucket: impl FnMut(Limit) -> Arc<Bucket>,
     ) -> Meter {
         let mut of = |quota| quotas.of_client(quota, user, client_id).map(&mut bucket);

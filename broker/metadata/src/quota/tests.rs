@@ -23,8 +23,8 @@ fn quotas(quota: Quota, values: &[(&str, f64)]) -> Quotas {
     quotas
 }
 
-fn meter(quotas: &Quotas, buckets: &mut Buckets, client: (&str, &str)) -> Meter {
-    Meter::new(quotas, client, |limit| buckets.get(limit))
+fn meter(quotas: &Quotas, buckets: &mut Buckets, user: &str, client_id: &str) -> Meter {
+    Meter::new(quotas, user, client_id, |limit| buckets.get(limit))
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn threads_lose_none_of_each_others_use() {
 #[test]
 fn request_time_throttles_briefly_and_is_forgotten() {
     let quotas = quotas(Quota::Request, &[("user", 1.0)]);
-    let meter = meter(&quotas, &mut Buckets::new(WINDOW), ("u", "c"));
+    let meter = meter(&quotas, &mut Buckets::new(WINDOW), "u", "c");
     let worked = |now, ms: u64| meter.worked(now, ms * 1_000_000).map(|it| it.ms);
     assert_eq!(worked(NOW, 100), None, "1 % of 10 s");
     assert_eq!(worked(NOW, 2), Some(200));
@@ -151,7 +151,7 @@ fn request_time_throttles_briefly_and_is_forgotten() {
 fn consumers_that_share_a_quota_get_its_rate_and_none_starves() {
     let quotas = quotas(Quota::Fetch, &[("user", 1e6)]);
     let mut buckets = Buckets::new(WINDOW);
-    let mut consumers = ["a", "b", "c"].map(|id| (meter(&quotas, &mut buckets, ("u", id)), NOW, 0));
+    let mut consumers = ["a", "b", "c"].map(|id| (meter(&quotas, &mut buckets, "u", id), NOW, 0));
     for now in NOW..NOW + 315_000 {
         for (meter, next, got) in consumers.iter_mut().filter(|it| it.1 <= now) {
             match meter.admit_fetch(now) {

@@ -60,7 +60,7 @@ impl Metered {
         }
         self.quotas = Arc::clone(quotas);
         self.client = (client.0.into(), client.1.into());
-        let meter = Meter::new(quotas, client, |limit| cx.shared.buckets().get(limit));
+        let meter = Meter::new(quotas, client.0, client.1, |limit| cx.shared.buckets().get(limit));
         let has_changed = !meter.has_same_quotas(&self.meter);
         if has_changed {
             self.meter = meter;
@@ -157,7 +157,7 @@ impl Throttles {
         let metered = self.connections.entry(request.conn).or_insert_with(|| Metered {
             quotas: Arc::clone(quotas),
             client: (client.0.into(), client.1.into()),
-            meter: Meter::new(quotas, client, |limit| cx.shared.buckets().get(limit)),
+            meter: Meter::new(quotas, client.0, client.1, |limit| cx.shared.buckets().get(limit)),
             pending: Vec::new(),
             is_logged: false,
         });

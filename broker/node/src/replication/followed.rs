@@ -72,7 +72,7 @@ pub fn throttled_rate(cx: &Context<'_>, of: TopicPartition) -> Option<i64> {
     let node_id = cx.shared.config.node_id;
     let topic = image.topic(of.topic)?;
     topic.partitions.get(&of.index).filter(|partition| !partition.isr.contains(&node_id))?;
-    throttle::rate(image, (Side::Follower, node_id), (&topic.name, of.index), node_id)
+    throttle::rate(image, Side::Follower, node_id, &topic.name, of.index, node_id)
 }
 
 impl Followed {

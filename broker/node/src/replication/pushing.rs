@@ -57,8 +57,15 @@ pub fn leader_throttle<'a>(
     if partition.is_in_sync(id) {
         return None;
     }
-    let own = (Side::Leader, cx.shared.config.node_id);
-    let rate = throttle::rate(&cx.world.image, own, (&partition.topic.name, partition.index), id)?;
+    let node_id = cx.shared.config.node_id;
+    let rate = throttle::rate(
+        &cx.world.image,
+        Side::Leader,
+        node_id,
+        &partition.topic.name,
+        partition.index,
+        id,
+    )?;
     Some((&cx.shared.cluster.leader_throttle, rate))
 }
 
@@ -114,8 +121,9 @@ impl Pushing {
                 Ok((slot, &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
             });
             let broker = cx.world.image.brokers.get(&report.terms.node_id);
-            let entry = (link, Entry { stream, action });
-            if let Some(push) = self.pusher.apply(cx.core.steady_ms(), entry, replica, broker) {
+            let entry = Entry { stream, action };
+            if let Some(push) = self.pusher.apply(cx.core.steady_ms(), link, entry, replica, broker)
+            {
                 if let (Push::Diverged { .. }, Action::Start { last_epoch, .. }, Ok(slot)) =
                     (push, action, slot)
                 {
@@ -166,15 +174,15 @@ impl Pushing {
                 continue;
             }
             let partition = cx.logs.get(slot).filter(|it| !it.deleted).map(|it| &it.partition);
-            let (from, upto, bytes_max) =
-                match self.pusher.step((link, stream), partition, is_urgent) {
-                    Step::Read { from, upto, bytes_max } => (from, upto, bytes_max),
-                    Step::Send(push) => {
-                        self.queue(link, push, Vec::new());
-                        continue;
-                    }
-                    Step::Wait => continue,
-                };
+            let (from, upto, bytes_max) = match self.pusher.step(link, stream, partition, is_urgent)
+            {
+                Step::Read { from, upto, bytes_max } => (from, upto, bytes_max),
+                Step::Send(push) => {
+                    self.queue(link, push, Vec::new());
+                    continue;
+                }
+                Step::Wait => continue,
+            };
             let partition = partition.expect("only an open log is read");
             let throttle = leader_throttle(cx, partition, follower);
             let now_ms = cx.core.steady_ms();
@@ -237,7 +245,7 @@ impl Pushing {
         let read = slices.as_ref().map_err(|code| *code);
         let read = read.map(|slices| Run::of(slices.iter().map(|slice| &slice[..])));
         let partition = cx.logs.get_mut(slot).filter(|it| !it.deleted).map(|it| &mut it.partition);
-        match self.pusher.read_done((link, stream), partition, read) {
+        match self.pusher.read_done(link, stream, partition, read) {
             Some(push @ Push::Records { bytes, .. }) => {
                 cx.counters.replication.bytes_out += u64::from(bytes);
                 cx.counters.replication.bytes_pushed += u64::from(bytes);

@@ -30,7 +30,7 @@ use ringlog_metadata::{TopicPartition, names};
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::waits::Wait;
 use ringlog_partition::gather::{ByShard, Gathers};
-use ringlog_partition::replica::early::{EarlyProducers, UnknownPartitions};
+use ringlog_partition::replica::early::{EarlyProducers, RequestedTopic, UnknownPartitions};
 use ringlog_partition::replica::{Acks, Guard, Partition, Role, TopicName, Waiter, WaitsFor};
 use ringlog_partition::slab::{LogKey, ProduceKey, SharePartitionKey, Slab, VerificationKey};
 use ringlog_partition::topics::{Place, Topic};
@@ -115,9 +115,9 @@ enum Setback {
     Refused(ProduceError),
 }
 
-impl<T: Into<ProduceError>> From<T> for Setback {
-    fn from(refusal: T) -> Setback {
-        Setback::Refused(refusal.into())
+impl From<ProduceError> for Setback {
+    fn from(refusal: ProduceError) -> Setback {
+        Setback::Refused(refusal)
     }
 }
 
@@ -345,11 +345,11 @@ fn admit_in_order(
         if is_unknown() {
             early.refused(hosted.of, header, steady_ms);
         }
-        return Err((ErrorCode::KafkaStorageError, why).into());
+        return Err(ProduceError::new(ErrorCode::KafkaStorageError, why));
     }
     if overtakes {
         let why = "An earlier batch of this producer was refused and must be sent again first.";
-        return Err((ErrorCode::OutOfOrderSequenceNumber, why).into());
+        return Err(ProduceError::new(ErrorCode::OutOfOrderSequenceNumber, why));
     }
     Ok(())
 }
@@ -524,7 +524,7 @@ impl Produces {
         let mut refusal = plan.refusal.clone();
         if refusal.is_none() && !plan.is_admin && names::is_internal(&name.name) {
             let why = "Clients may not write to this topic.";
-            refusal = Some((ErrorCode::InvalidTopicException, why).into());
+            refusal = Some(ProduceError::new(ErrorCode::InvalidTopicException, why));
         }
         plan.pending.topics.push((Arc::clone(&name), view.partitions().len()));
         plan.pending.entries.reserve(view.partitions().len());
@@ -543,7 +543,8 @@ impl Produces {
         for partition in view.partitions() {
             let index = partition.index;
             let place = topic.as_ref().and_then(|topic| topic.place(index));
-            let named = (view.name, view.topic_id, request.principal);
+            let named =
+                RequestedTopic { name: view.name, id: view.topic_id, principal: request.principal };
             let records = plan.terms.records(partition.records).unwrap_or_default();
             if place.is_none() {
                 self.unknown.refused(named, index, records, cx.core.steady_ms());
@@ -667,7 +668,7 @@ impl Produces {
                     }
                     _ => ErrorCode::NotLeaderOrFollower,
                 };
-                return Err((code, "").into());
+                return Err(ProduceError::new(code, "").into());
             }
         };
         let work = terms.allowance.work;
@@ -696,8 +697,9 @@ impl Produces {
         if let Some(reason) = passing_obstacle(cx, slot, stage, records.len()) {
             return Err(Setback::Wait(reason));
         }
-        let gone = (ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
-        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or(gone)?;
+        let gone =
+            || ProduceError::new(ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
+        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or_else(gone)?;
         let now_ms = cx.core.wall_ms();
         let context = terms.context(&hosted.partition.rules, now_ms);
         let batch = match stage {
@@ -727,12 +729,12 @@ impl Produces {
             _ if acks == Acks::All && partition.is_under_min_isr() => {
                 Err(ErrorCode::NotEnoughReplicas)
             }
-            Stage::Verified(_, it) => {
-                partition.append_verified((it, origin), now_ms, memory, &batch)
-            }
+            Stage::Verified(_, it) => partition.append_verified(it, origin, now_ms, memory, &batch),
             _ if partition.needs_verification(&header, origin, claim) => {
                 let why = "Too many transactions are being verified.";
-                let guard = partition.begin_verification(&header, claim).map_err(|it| (it, why))?;
+                let guard = partition
+                    .begin_verification(&header, claim)
+                    .map_err(|code| ProduceError::new(code, why))?;
                 let producer = (header.producer_id, header.producer_epoch);
                 let records = slow::copy(&batch);
                 let memory =
@@ -752,7 +754,7 @@ impl Produces {
             if is_retried_by_producer(error) {
                 self.early.refused(hosted.of, &header, cx.core.steady_ms());
             }
-            (error, "The log did not take the batch.")
+            ProduceError::new(error, "The log did not take the batch.")
         })?;
         let records = (appended.last_offset + 1 - appended.base_offset) as u64;
         hosted.counts.appended(records, header.size());

@@ -44,7 +44,7 @@ impl EarlyProducers {
         if header.producer_id >= 0 {
             let epoch = header.producer_epoch;
             let sequence = header.base_sequence;
-            self.remember((of, header.producer_id), Refused { epoch, sequence, at_ms: now_ms });
+            self.remember(of, header.producer_id, Refused { epoch, sequence, at_ms: now_ms });
         }
     }
 
@@ -62,12 +62,13 @@ impl EarlyProducers {
             if let Some(batch) = batches.find(|batch| batch.last_offset >= high_watermark) {
                 let epoch = producer.epoch;
                 let sequence = batch.first_sequence();
-                self.remember((of, id), Refused { epoch, sequence, at_ms: now_ms });
+                self.remember(of, id, Refused { epoch, sequence, at_ms: now_ms });
             }
         }
     }
 
-    fn remember(&mut self, key: (TopicPartition, i64), refused: Refused) {
+    fn remember(&mut self, of: TopicPartition, producer_id: i64, refused: Refused) {
+        let key = (of, producer_id);
         let is_first = match self.0.get(&key) {
             Some(known) => known.epoch != refused.epoch || refused.sequence < known.sequence,
             None => self.0.len() < PRODUCERS_MAX,
@@ -112,24 +113,32 @@ pub struct UnknownPartitions {
 }
 
 /// A topic's name and id as a request gives them, and the client that sent the request.
-pub type NamedBy<'a> = (&'a str, Uuid, &'a Principal);
+#[derive(Clone, Copy, Debug)]
+pub struct RequestedTopic<'a> {
+    /// The topic's name.
+    pub name: &'a str,
+    /// The topic's id.
+    pub id: Uuid,
+    /// The client.
+    pub principal: &'a Principal,
+}
 
 impl UnknownPartitions {
     /// The table key of a partition. A hash stands in for the topic's name and id.
-    fn key((name, id, _): NamedBy<'_>, index: i32) -> TopicPartition {
+    fn key(topic: RequestedTopic<'_>, index: i32) -> TopicPartition {
         // No topic has a longer name, and a request may repeat the hashing for 100,000 partitions.
-        let name = &name.as_bytes()[..name.len().min(256)];
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((name, id));
+        let name = &topic.name.as_bytes()[..topic.name.len().min(256)];
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((name, topic.id));
         TopicPartition { topic: Uuid(u128::from(hash).to_be_bytes()), index }
     }
 
     /// Notes that `records` were refused, unless their principal already has as many refusals as
     /// there is room left.
-    pub fn refused(&mut self, topic: NamedBy<'_>, index: i32, records: &[u8], now_ms: i64) {
+    pub fn refused(&mut self, topic: RequestedTopic<'_>, index: i32, records: &[u8], now_ms: i64) {
         let Ok(header) = BatchHeader::parse(records) else { return };
-        let before = self.by_principal.get(topic.2).map_or(0, |own| own.0.len());
+        let before = self.by_principal.get(topic.principal).map_or(0, |own| own.0.len());
         if header.has_producer_id() && before < PRODUCERS_MAX - self.count {
-            let own = self.by_principal.entry(topic.2.clone()).or_default();
+            let own = self.by_principal.entry(topic.principal.clone()).or_default();
             own.refused(Self::key(topic, index), &header, now_ms);
             self.count += own.0.len() - before;
         }
@@ -137,8 +146,8 @@ impl UnknownPartitions {
 
     /// Whether `records` follow a refused batch that has not been retried on this shard yet.
     #[inline]
-    pub fn is_overtaking(&mut self, topic: NamedBy<'_>, index: i32, records: &[u8]) -> bool {
-        let Some(own) = self.by_principal.get_mut(topic.2) else { return false };
+    pub fn is_overtaking(&mut self, topic: RequestedTopic<'_>, index: i32, records: &[u8]) -> bool {
+        let Some(own) = self.by_principal.get_mut(topic.principal) else { return false };
         let Ok(header) = BatchHeader::parse(records) else { return false };
         let before = own.0.len();
         let must_wait = own.must_wait(Self::key(topic, index), &header);
@@ -174,6 +183,10 @@ mod tests {
         builder.finish()
     }
 
+    fn named<'a>(name: &'a str, principal: &'a Principal) -> RequestedTopic<'a> {
+        RequestedTopic { name, id: Uuid::ZERO, principal }
+    }
+
     fn header(producer_id: i64, epoch: i16, sequence: i32) -> BatchHeader {
         BatchHeader::parse(&batch(producer_id, epoch, sequence)).expect("a header")
     }
@@ -183,11 +196,11 @@ mod tests {
         let bob = Principal::user("bob");
         let eve = Principal::user("eve");
         let mut unknown = UnknownPartitions::default();
-        let topic = ("new", Uuid::ZERO, &bob);
+        let topic = named("new", &bob);
         unknown.refused(topic, 0, &batch(7, 0, 0), 0);
         assert!(unknown.is_overtaking(topic, 0, &batch(7, 0, 1)));
-        assert!(!unknown.is_overtaking(("other", Uuid::ZERO, &bob), 0, &batch(7, 0, 1)));
-        assert!(!unknown.is_overtaking(("new", Uuid::ZERO, &eve), 0, &batch(7, 0, 1)));
+        assert!(!unknown.is_overtaking(named("other", &bob), 0, &batch(7, 0, 1)));
+        assert!(!unknown.is_overtaking(named("new", &eve), 0, &batch(7, 0, 1)));
         assert!(!unknown.is_overtaking(topic, 0, &batch(7, 0, 0)));
         assert!(!unknown.is_overtaking(topic, 0, &batch(7, 0, 1)));
     }
@@ -196,8 +209,8 @@ mod tests {
     fn one_client_cannot_fill_the_table_of_unknown_partitions() {
         let bob = Principal::user("bob");
         let eve = Principal::user("eve");
-        let of_bob = ("new", Uuid::ZERO, &bob);
-        let of_eve = ("new", Uuid::ZERO, &eve);
+        let of_bob = named("new", &bob);
+        let of_eve = named("new", &eve);
         let mut unknown = UnknownPartitions::default();
         let first = batch(7, 0, 0);
         for index in 0..PRODUCERS_MAX as i32 {

@@ -185,15 +185,17 @@ impl Pusher {
     pub fn apply<M: Memory>(
         &mut self,
         now_ms: i64,
-        (link, Entry { stream: id, action }): (LinkId, Entry),
+        link: LinkId,
+        entry: Entry,
         replica: Result<(LogKey, &mut Partition<M>), ErrorCode>,
         broker: Option<&BrokerImage>,
     ) -> Option<Push> {
-        let key = (id.into(), link);
-        let known = self.streams.get(&key).filter(|stream| stream.id == id);
+        let Entry { stream: id, action } = entry;
+        let of = TopicPartition::from(id);
+        let known = self.streams.get(&(of, link)).filter(|stream| stream.id == id);
         let position = match (action, known) {
             (Action::Start { leader_epoch, offset, last_epoch, log_start, .. }, _) => {
-                self.end(key);
+                self.end(of, link);
                 FetchPosition { leader_epoch, offset, last_epoch, log_start }
             }
             // The logs agreed at the start, and the follower has only got this log's batches since.
@@ -201,7 +203,7 @@ impl Pusher {
                 FetchPosition { leader_epoch, offset, last_epoch: -1, log_start }
             }
             (Action::Stop, Some(_)) => {
-                self.end(key);
+                self.end(of, link);
                 return None;
             }
             _ => return None,
@@ -209,13 +211,13 @@ impl Pusher {
         let (slot, partition) = match replica {
             Ok(replica) => replica,
             Err(code) => {
-                self.end(key);
+                self.end(of, link);
                 return Some(refusal::<M>(id, code, None));
             }
         };
         let Terms { node_id: replica_id, broker_epoch, .. } = self.links[&link].terms;
         let fetch = FollowerFetch { replica_id, broker_epoch, broker, position };
-        let noted = match self.streams.get(&key) {
+        let noted = match self.streams.get(&(of, link)) {
             Some(stream) if stream.slot != slot => Err(ErrorCode::KafkaStorageError),
             Some(stream) if position.offset > stream.next => Err(ErrorCode::InvalidRequest),
             _ => partition.follower_fetched(now_ms, &fetch),
@@ -223,14 +225,14 @@ impl Pusher {
         match (noted, action) {
             (Ok(None), Action::Start { is_single, .. }) => {
                 let is_in_sync = partition.is_in_sync(replica_id);
-                self.start(link, (id, slot), position, (is_in_sync, is_single));
+                self.start(link, id, slot, position, is_in_sync, is_single);
             }
-            (Ok(None), _) => self.confirm(key, position.offset),
+            (Ok(None), _) => self.confirm(of, link, position.offset),
             (Ok(Some((epoch, end_offset))), _) => {
                 return Some(Push::Diverged { stream: id, epoch, end_offset });
             }
             (Err(code), _) => {
-                self.end(key);
+                self.end(of, link);
                 return Some(refusal(id, code, Some(partition)));
             }
         }
@@ -240,9 +242,11 @@ impl Pusher {
     fn start(
         &mut self,
         link: LinkId,
-        (id, slot): (StreamId, LogKey),
+        id: StreamId,
+        slot: LogKey,
         position: FetchPosition,
-        (is_in_sync, is_single): (bool, bool),
+        is_in_sync: bool,
+        is_single: bool,
     ) {
         let stream = Stream {
             id,
@@ -262,8 +266,9 @@ impl Pusher {
         self.wake(id.into(), link);
     }
 
-    fn confirm(&mut self, key @ (of, link_id): (TopicPartition, LinkId), offset: i64) {
-        let (Some(stream), Some(link)) = (self.streams.get_mut(&key), self.links.get_mut(&link_id))
+    fn confirm(&mut self, of: TopicPartition, link_id: LinkId, offset: i64) {
+        let (Some(stream), Some(link)) =
+            (self.streams.get_mut(&(of, link_id)), self.links.get_mut(&link_id))
         else {
             return;
         };
@@ -276,9 +281,9 @@ impl Pusher {
     }
 
     /// Removes a stream, and returns its bytes to the windows.
-    fn end(&mut self, key @ (_, link_id): (TopicPartition, LinkId)) {
+    fn end(&mut self, of: TopicPartition, link_id: LinkId) {
         let (Some(mut stream), Some(link)) =
-            (self.streams.remove(&key), self.links.get_mut(&link_id))
+            (self.streams.remove(&(of, link_id)), self.links.get_mut(&link_id))
         else {
             return;
         };
@@ -351,12 +356,14 @@ impl Pusher {
     /// gone. If consumers read from followers, the high watermark `is_urgent`.
     pub fn step<M: Memory>(
         &mut self,
-        (link_id, id): (LinkId, StreamId),
+        link_id: LinkId,
+        id: StreamId,
         partition: Option<&Partition<M>>,
         is_urgent: bool,
     ) -> Step {
-        let key = (id.into(), link_id);
-        let (Some(stream), Some(link)) = (self.streams.get_mut(&key), self.links.get_mut(&link_id))
+        let of = TopicPartition::from(id);
+        let (Some(stream), Some(link)) =
+            (self.streams.get_mut(&(of, link_id)), self.links.get_mut(&link_id))
         else {
             return Step::Wait;
         };
@@ -367,14 +374,14 @@ impl Pusher {
         let partition = match checked {
             Ok(partition) => partition,
             Err(code) => {
-                self.end(key);
+                self.end(of, link_id);
                 return Step::Send(refusal(id, code, partition));
             }
         };
         stream.is_in_sync = partition.is_in_sync(follower);
         let has_new_high_watermark = stream.sent_high_watermark != partition.high_watermark();
         if has_new_high_watermark || !stream.is_in_sync {
-            link.quiet_news.insert(key.0);
+            link.quiet_news.insert(of);
         }
         let from = stream.next;
         let upto = partition.pushable_offset();
@@ -399,27 +406,28 @@ impl Pusher {
     /// later.
     pub fn read_done<M: Memory>(
         &mut self,
-        (link_id, id): (LinkId, StreamId),
+        link_id: LinkId,
+        id: StreamId,
         partition: Option<&mut Partition<M>>,
         read: Result<Option<Run>, ErrorCode>,
     ) -> Option<Push> {
-        let key = (id.into(), link_id);
+        let of = TopicPartition::from(id);
         let is_reading = |it: &&mut Stream| it.id == id && it.state == State::Reading;
-        let stream = self.streams.get_mut(&key).filter(is_reading)?;
+        let stream = self.streams.get_mut(&(of, link_id)).filter(is_reading)?;
         let link = self.links.get_mut(&link_id)?;
         let reserved = stream.unconfirmed.pop_back().expect("a read reserves its bytes");
         link.release(stream, reserved);
         stream.state = State::Idle;
         self.ready.insert(link_id);
         let Some(partition) = partition else {
-            self.end(key);
+            self.end(of, link_id);
             return Some(refusal::<M>(id, ErrorCode::NotLeaderOrFollower, None));
         };
         let checked = partition.check_stream(stream.leader_epoch, link.terms.node_id, stream.next);
         let records @ Run { end_offset: end, bytes, .. } = match checked.and(read) {
             Ok(read) => read?,
             Err(code) => {
-                self.end(key);
+                self.end(of, link_id);
                 return Some(refusal(id, code, Some(partition)));
             }
         };
@@ -430,7 +438,7 @@ impl Pusher {
         if stream.is_single {
             stream.state = State::Over;
         } else if end < partition.pushable_offset() {
-            self.wake(key.0, link_id);
+            self.wake(of, link_id);
         }
         Some(header)
     }

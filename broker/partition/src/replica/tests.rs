@@ -123,10 +123,10 @@ fn rule_33_a_transaction_begins_when_its_coordinator_knows_of_it() {
     let refused = partition.append(1, memory, &first);
     assert_eq!(refused, Err(ErrorCode::InvalidTxnState));
     let guard = partition.begin_verification(first.header(), OWN).expect("room");
-    let verified = (guard, Origin::ClientOfVersion2);
-    let early = partition.append_verified(verified, 1, memory, &second);
+    let origin = Origin::ClientOfVersion2;
+    let early = partition.append_verified(guard, origin, 1, memory, &second);
     assert_eq!(early, Err(ErrorCode::OutOfOrderSequenceNumber));
-    assert!(partition.append_verified(verified, 1, memory, &first).is_ok());
+    assert!(partition.append_verified(guard, origin, 1, memory, &first).is_ok());
     let origin = Origin::ClientOfVersion2;
     assert!(!partition.needs_verification(second.header(), origin, OWN), "it is open now");
     assert!(partition.append(1, memory, &second).is_ok());
@@ -137,7 +137,7 @@ fn rule_33_a_transaction_begins_when_its_coordinator_knows_of_it() {
     partition.append_marker(1, memory, &marker, 1, &mut out).expect("appended");
     assert_eq!(out.ended, [(marker, 2)]);
     let third = transactional(2);
-    let late = partition.append_verified(verified, 1, memory, &parse(&third));
+    let late = partition.append_verified(guard, origin, 1, memory, &parse(&third));
     assert_eq!(late, Err(ErrorCode::InvalidTxnState));
     partition.rules.verifies_transactions = false;
     assert!(partition.needs_verification(parse(&third).header(), origin, OWN), "rule 34");
@@ -152,7 +152,7 @@ fn an_open_transaction_is_verified_again_under_another_id_and_by_a_new_leader() 
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
     let mut verify_and_append = |partition: &mut Partition<SimMemory>| {
         let guard = partition.begin_verification(batch.header(), OWN).expect("room");
-        partition.append_verified((guard, Origin::Client), 1, memory, &batch).expect("appended")
+        partition.append_verified(guard, Origin::Client, 1, memory, &batch).expect("appended")
     };
     let needs = |partition: &Partition<SimMemory>| {
         [OWN, Claim(Some("other")), Claim(None)]
@@ -189,7 +189,7 @@ fn rule_35_a_late_marker_leaves_the_next_transaction_its_verification() {
         };
         let mut out = Advanced::default();
         partition.append_marker(1, memory, &marker, 2, &mut out).expect("appended");
-        partition.append_verified((guard, Origin::ClientOfVersion2), 1, memory, &batch)
+        partition.append_verified(guard, Origin::ClientOfVersion2, 1, memory, &batch)
     };
     assert!(append(1).is_ok());
     // A marker with a later epoch comes from a newer instance, so the batch is fenced.

@@ -95,10 +95,17 @@ impl<M: Memory> Partition<M> {
         let seen = |tier: &Tier| tier.manifest().map(|manifest| manifest.counter);
         let before = (seen(tier), self.log.log_start_offset());
         let mut commands = Vec::new();
-        if let Some(answer) = answer {
-            tier.answered(context, (&mut self.log, self.high_watermark), answer, &mut commands);
+        if let Some((ticket, answer)) = answer {
+            tier.answered(
+                context,
+                &mut self.log,
+                self.high_watermark,
+                ticket,
+                answer,
+                &mut commands,
+            );
         }
-        tier.poll(context, (&mut self.log, self.high_watermark), &mut commands);
+        tier.poll(context, &mut self.log, self.high_watermark, &mut commands);
         if before != (seen(tier), self.log.log_start_offset()) {
             // Fetches may wait for the manifest, or for offsets that have expired.
             self.wake_bucket_readers(out);

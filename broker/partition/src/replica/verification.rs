@@ -70,24 +70,20 @@ fn of_producer(producer_id: i64) -> RangeInclusive<(i64, ClaimHash)> {
 impl Verifications {
     /// Starts or joins the verification of a batch's transaction. `None` if the table is full.
     pub fn begin(&mut self, header: &BatchHeader, claim: Claim<'_>) -> Option<Guard> {
-        self.begin_at((header.producer_id, header.producer_epoch), header.base_sequence, claim)
+        self.begin_at(header.producer_id, header.producer_epoch, header.base_sequence, claim)
     }
 
     /// Starts or joins the verification of a transactional offset commit.
     pub fn begin_offsets_verification(
         &mut self,
-        producer: (i64, i16),
+        id: i64,
+        epoch: i16,
         claim: Claim<'_>,
     ) -> Option<Guard> {
-        self.begin_at(producer, NO_SEQUENCE, claim)
+        self.begin_at(id, epoch, NO_SEQUENCE, claim)
     }
 
-    fn begin_at(
-        &mut self,
-        (id, epoch): (i64, i16),
-        sequence: i32,
-        claim: Claim<'_>,
-    ) -> Option<Guard> {
+    fn begin_at(&mut self, id: i64, epoch: i16, sequence: i32, claim: Claim<'_>) -> Option<Guard> {
         let claim = self.hash_key.hash_one(claim);
         if let Some(known) = self.by_producer.get_mut(&(id, claim)) {
             if epoch > known.epoch {
@@ -125,7 +121,7 @@ impl Verifications {
     }
 
     /// The request in flight for this producer and epoch, under the claim of `guard`.
-    pub fn in_flight(&self, (id, epoch): (i64, i16), guard: Guard) -> Option<VerificationKey> {
+    pub fn in_flight(&self, id: i64, epoch: i16, guard: Guard) -> Option<VerificationKey> {
         self.by_producer.get(&(id, guard.claim)).filter(|known| known.epoch == epoch)?.in_flight
     }
 
@@ -138,7 +134,8 @@ impl Verifications {
     /// but its request must not replace that of the current epoch.
     pub fn set_in_flight(
         &mut self,
-        (id, epoch): (i64, i16),
+        id: i64,
+        epoch: i16,
         guard: Guard,
         in_flight: Option<VerificationKey>,
     ) {
@@ -248,21 +245,18 @@ mod tests {
         let mut table = Verifications::default();
         let guard = table.begin(&header(1, 0, 7), OWN).expect("room");
         let key = VerificationKey::from_u64(3);
-        table.set_in_flight((1, 0), guard, Some(key));
-        assert_eq!(
-            (table.in_flight((1, 0), guard), table.in_flight((1, 1), guard)),
-            (Some(key), None)
-        );
+        table.set_in_flight(1, 0, guard, Some(key));
+        assert_eq!((table.in_flight(1, 0, guard), table.in_flight(1, 1, guard)), (Some(key), None));
         table.begin(&header(1, 0, 5), OWN);
         assert_eq!(table.check(&header(1, 0, 5), guard), Ok(()));
         table.begin(&header(1, 1, 9), OWN);
-        assert_eq!((table.in_flight((1, 0), guard), table.in_flight((1, 1), guard)), (None, None));
+        assert_eq!((table.in_flight(1, 0, guard), table.in_flight(1, 1, guard)), (None, None));
         assert_eq!(table.check(&header(1, 1, 9), guard), Ok(()));
         // Who is fenced asks too, and hears something else.
-        table.set_in_flight((1, 1), guard, Some(key));
+        table.set_in_flight(1, 1, guard, Some(key));
         table.begin(&header(1, 0, 6), OWN);
-        table.set_in_flight((1, 0), guard, Some(VerificationKey::from_u64(4)));
-        assert_eq!(table.in_flight((1, 1), guard), Some(key));
+        table.set_in_flight(1, 0, guard, Some(VerificationKey::from_u64(4)));
+        assert_eq!(table.in_flight(1, 1, guard), Some(key));
     }
 
     #[test]
@@ -270,11 +264,11 @@ mod tests {
         let mut table = Verifications::default();
         let key = Some(VerificationKey::from_u64(3));
         let guard = table.begin(&header(1, 0, 7), OWN).expect("room");
-        table.set_in_flight((1, 0), guard, key);
+        table.set_in_flight(1, 0, guard, key);
         for epoch in [0, 9] {
             let other = table.begin(&header(1, epoch, 0), Claim(Some("other"))).expect("room");
-            table.set_in_flight((1, epoch), other, None);
-            assert_eq!(table.in_flight((1, 0), guard), key);
+            table.set_in_flight(1, epoch, other, None);
+            assert_eq!(table.in_flight(1, 0, guard), key);
             assert_eq!(table.check(&header(1, 0, 7), guard), Ok(()));
         }
         table.end(1);
@@ -287,10 +281,10 @@ mod tests {
         let key = Some(VerificationKey::from_u64(1));
         for id in 0..VERIFICATIONS_MAX as i64 {
             let guard = table.begin(&header(id, 0, 0), OWN).expect("room");
-            table.set_in_flight((id, 0), guard, key.filter(|_| id != 9));
+            table.set_in_flight(id, 0, guard, key.filter(|_| id != 9));
         }
         let guard = table.begin(&header(1 << 40, 0, 0), OWN).expect("9 was not being in_flight");
-        table.set_in_flight((1 << 40, 0), guard, key);
+        table.set_in_flight(1 << 40, 0, guard, key);
         assert_eq!(table.begin(&header(1 << 41, 0, 0), OWN), None);
         assert!(table.begin(&header(8, 0, 0), OWN).is_some(), "it is there already");
     }

@@ -284,7 +284,7 @@ mod tests {
     }
 
     fn seed_of(remote_logs: &RemoteLogs, generation: u32) -> Image {
-        let founder = bootstrap::voter(1, Uuid([3; 16]), "CONTROLLER", ("a".into(), 9093));
+        let founder = bootstrap::voter(1, Uuid([3; 16]), "CONTROLLER", "a", 9093);
         let brokers = vec![1, 2, 3, 4];
         let new = NewCluster { cluster_id: "new".into(), generation, founder, brokers };
         seed(&old(), remote_logs, &new).unwrap()

@@ -54,8 +54,9 @@ impl OwnController {
         flags.set.extend(setup.controller_settings.iter().map(|it| it.to_string()));
         // With an empty directory, the start would block the simulation's only thread.
         let identity = Identity { cluster_id: CLUSTER_ID.into(), directory: Uuid([0xc0; 16]) };
-        let address = (node.address.ip().to_string(), CONTROLLER_PORT);
-        let voters = [bootstrap::voter(node.id, identity.directory, "CONTROLLER", address)];
+        let host = node.address.ip().to_string();
+        let voters =
+            [bootstrap::voter(node.id, identity.directory, "CONTROLLER", &host, CONTROLLER_PORT)];
         for step in datadir::controller_format_steps(sim::wall_ms(), node.id, identity, &voters) {
             node.in_data_dir(|data| ringlog_dirs::blocking::carry_out(data, &step))
                 .expect("a sound disk");

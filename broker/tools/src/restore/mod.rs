@@ -56,14 +56,14 @@ pub fn run(
     let was_interrupted = check_directory(&data).map_err(in_dir(config))?;
     let (owner, version) = read_owner(store)?;
     let Identity { cluster_id, directory } = Identity::draw(&mut random_uuid);
-    let address = controller.advertised.host_port();
+    let (host, port) = controller.advertised.host_port();
     let new = NewCluster {
         cluster_id: config.cluster_id.clone().unwrap_or(cluster_id),
         generation: owner
             .generation
             .checked_add(1)
             .context("the bucket's generation is too high")?,
-        founder: bootstrap::voter(config.node_id, directory, &controller.listener, address),
+        founder: bootstrap::voter(config.node_id, directory, &controller.listener, &host, port),
         brokers: choose_brokers(config, controller, brokers)?,
     };
     let survey = |mode| Survey { store, new: &new, statics: &config.statics, mode }.run();

@@ -136,7 +136,7 @@ fn a_new_broker_gets_its_share_whenever_the_controller_changes() {
 
         let (index, _) = cluster.partitions().find(|(_, it)| it.adding == [4]).unwrap();
         let image = cluster.controller.image();
-        let rate = |follower| throttle::rate(image, (Side::Leader, 1), ("t", index), follower);
+        let rate = |follower| throttle::rate(image, Side::Leader, 1, "t", index, follower);
         assert_eq!([rate(4), rate(2)], [Some(RATE + 18 * TRAFFIC), None]);
 
         cluster.catch_up();
@@ -155,7 +155,7 @@ fn the_operators_rate_applies_in_place_of_the_controllers() {
     cluster.controller.alter_configs(0, &changes, &mut cluster.out);
 
     let (index, _) = cluster.partitions().find(|(_, it)| it.adding == [4]).unwrap();
-    let rate = |side| throttle::rate(cluster.controller.image(), side, ("t", index), 4);
+    let rate = |(side, id)| throttle::rate(cluster.controller.image(), side, id, "t", index, 4);
     let of_controller = Some(RATE + 18 * TRAFFIC);
     let sides = [(Side::Leader, 1), (Side::Leader, 2), (Side::Follower, 4)];
     assert_eq!(sides.map(rate), [Some(7), of_controller, of_controller]);
@@ -227,7 +227,7 @@ fn a_decommission_and_its_throttle_end_whichever_records_survive_a_failover() {
         for _ in 0..2 {
             for (index, _) in cluster.partitions().filter(|(_, it)| it.adding == [4]) {
                 let image = cluster.controller.image();
-                let rate = |id| throttle::rate(image, (Side::Follower, id), ("t", index), id);
+                let rate = |id| throttle::rate(image, Side::Follower, id, "t", index, id);
                 assert!(rate(4).is_some() && rate(2).is_none());
             }
             cluster.report(13, ALL);

@@ -101,7 +101,8 @@ pub struct Node {
 
 impl Node {
     pub fn as_voter(&self) -> Voter {
-        bootstrap::voter(self.key.id, self.key.directory, "CONTROLLER", address(self.key.id))
+        let (host, port) = address(self.key.id);
+        bootstrap::voter(self.key.id, self.key.directory, "CONTROLLER", &host, port)
     }
 
     pub fn start(&mut self, now_ms: i64, nodes: i32, seed: u64) {

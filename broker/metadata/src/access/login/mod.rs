@@ -195,12 +195,12 @@ impl Login {
         match (std::mem::replace(&mut self.state, State::Ended), &self.session) {
             (State::Ended, _) => Step { closes: true, ..Step::default() },
             (State::Exchanging { mechanism, are_bare: true, expected }, _) => {
-                self.exchange(context, (mechanism, expected), None, frame)
+                self.exchange(context, mechanism, expected, None, frame)
             }
             (State::Exchanging { mechanism, expected, .. }, _) => {
                 match read::<SaslAuthenticateRequest>(&sasl_authenticate::API, frame) {
                     Some(request) => {
-                        self.exchange(context, (mechanism, expected), prefix, &request.auth_bytes)
+                        self.exchange(context, mechanism, expected, prefix, &request.auth_bytes)
                     }
                     None => self.fail(
                         prefix.map(illegal_state).unwrap_or_default(),
@@ -264,7 +264,8 @@ impl Login {
     fn exchange(
         &mut self,
         context: &mut LoginContext<'_>,
-        (mechanism, expected): (Mechanism, Expected),
+        mechanism: Mechanism,
+        expected: Expected,
         request: Option<RequestPrefix>,
         message: &[u8],
     ) -> Step {

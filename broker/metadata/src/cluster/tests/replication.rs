@@ -124,9 +124,9 @@ fn a_throttle_applies_to_the_listed_replicas_and_side() {
         config(RESOURCE_TOPIC, "t", "replicas", "1:5, 0:4"),
         config(RESOURCE_BROKER, "4", "rate", "1000"),
     ]);
-    assert_eq!(throttle::rate(&image, (Side::Leader, NODE), ("t", 0), NODE), Some(1000));
-    assert_eq!(throttle::rate(&image, (Side::Leader, NODE), ("t", 1), NODE), None);
-    assert_eq!(throttle::rate(&image, (Side::Follower, NODE), ("t", 0), NODE), None);
+    assert_eq!(throttle::rate(&image, Side::Leader, NODE, "t", 0, NODE), Some(1000));
+    assert_eq!(throttle::rate(&image, Side::Leader, NODE, "t", 1, NODE), None);
+    assert_eq!(throttle::rate(&image, Side::Follower, NODE, "t", 0, NODE), None);
 }
 
 #[test]

@@ -324,7 +324,7 @@ impl Moves {
             let result = closed.map_err(|error| (error, may_reopen)).and_then(|()| {
                 let mut target = dirs.open[route.target].blocking();
                 let decided = if is_saved && fences.into_iter().all(|it| it().is_ok()) {
-                    copy.finish((&mut disk, &mut target), &segments)
+                    copy.finish(&mut disk, &mut target, &segments)
                 } else {
                     Err(DiskError::new(DiskErrorKind::Io).into())
                 };
@@ -502,7 +502,7 @@ fn start_step(
         let [mut source, mut target] =
             [route.source, route.target].map(|it| dirs.open[it].blocking());
         let result = match segment {
-            Some(segment) => copy.step((&mut source, &mut target), segment, bytes),
+            Some(segment) => copy.step(&mut source, &mut target, segment, bytes),
             None => route.prepare(&dirs).map_err(|error| disk_error(&error).into()),
         };
         Completion::Move(Box::new(MoveJob::Copied(route, segment, result.map(|()| copy))))

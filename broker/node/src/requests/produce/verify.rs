@@ -67,20 +67,21 @@ fn refusal_of(code: ErrorCode, version: i16) -> ProduceError {
     use ErrorCode::*;
     match code {
         NetworkException | CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator => {
-            (NotEnoughReplicas, "The transaction could not be verified yet.").into()
+            ProduceError::new(NotEnoughReplicas, "The transaction could not be verified yet.")
         }
         // Clients with transaction version 2 expect this error while the previous transaction ends.
-        ConcurrentTransactions if version < VERSION_2_FROM => {
-            (NotEnoughReplicas, "The previous transaction is still being completed.").into()
-        }
-        ProducerFenced => (InvalidProducerEpoch, "The producer is fenced.").into(),
+        ConcurrentTransactions if version < VERSION_2_FROM => ProduceError::new(
+            NotEnoughReplicas,
+            "The previous transaction is still being completed.",
+        ),
+        ProducerFenced => ProduceError::new(InvalidProducerEpoch, "The producer is fenced."),
         TransactionAbortable if version < ABORTABLE_FROM => {
-            (InvalidTxnState, "The transaction must be aborted.").into()
+            ProduceError::new(InvalidTxnState, "The transaction must be aborted.")
         }
         InvalidTxnState => {
-            (InvalidTxnState, "The partition is not part of the transaction.").into()
+            ProduceError::new(InvalidTxnState, "The partition is not part of the transaction.")
         }
-        code => (code, "The transaction was not verified.").into(),
+        code => ProduceError::new(code, "The transaction was not verified."),
     }
 }
 
@@ -97,7 +98,9 @@ impl Produces {
         for batch in terms.unverified.drain(..) {
             self.queues.backlog.add(batch.of.topic, batch.memory.bytes());
             let hosted = cx.logs.get(batch.slot);
-            let known = hosted.and_then(|it| it.partition.verifying(batch.producer, batch.guard));
+            let (producer_id, epoch) = batch.producer;
+            let known =
+                hosted.and_then(|it| it.partition.verifying(producer_id, epoch, batch.guard));
             if let Some(earlier) = known.filter(|other| *other != key)
                 && let Some(pending) = self.verifications.get_mut(earlier)
                 && pending.transactional_id == transactional_id
@@ -106,7 +109,7 @@ impl Produces {
                 continue;
             }
             if let Some(hosted) = cx.logs.get_mut(batch.slot) {
-                hosted.partition.set_verifying(batch.producer, batch.guard, Some(key));
+                hosted.partition.set_verifying(producer_id, epoch, batch.guard, Some(key));
             }
             asked.insert(batch.of);
             producer = Some(batch.producer);
@@ -153,7 +156,7 @@ impl Produces {
                 code = ErrorCode::ConcurrentTransactions;
             }
             if let Some(hosted) = cx.logs.get_mut(batch.slot) {
-                hosted.partition.set_verifying(batch.producer, batch.guard, None);
+                hosted.partition.set_verifying(producer_id, epoch, batch.guard, None);
             }
             let stage = Stage::Verified(batch.slot, batch.guard);
             let offer = Offer { to: batch.of, waiter: batch.waiter, stage };

@@ -183,7 +183,7 @@ impl Produces {
             self.remember_refusal(cx, of, records);
             cx.refused(Lack::BatchMemory, Fault::Client, &name_of(cx, of));
             let why = "Too many batches are waiting to be decompressed or compressed.";
-            return Err((ErrorCode::RequestTimedOut, why).into());
+            return Err(ProduceError::new(ErrorCode::RequestTimedOut, why));
         }
         let since = cx.core.now();
         if self.queues.reason(of).is_none() {
@@ -262,7 +262,11 @@ impl Produces {
         cx.refused(Lack::DiskTime, Fault::Broker, &name_of(cx, of));
         while let Some(held) = queue.pop() {
             self.remember_refusal(cx, of, &held.records);
-            self.finish(cx, held, Err((ErrorCode::RequestTimedOut, queue.reason.advice()).into()));
+            self.finish(
+                cx,
+                held,
+                Err(ProduceError::new(ErrorCode::RequestTimedOut, queue.reason.advice())),
+            );
         }
     }
 

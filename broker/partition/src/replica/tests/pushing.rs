@@ -55,7 +55,7 @@ impl Leading {
     fn report(&mut self, index: i32, action: Action) -> Option<Push> {
         let replica =
             Ok((crate::slab::LogKey::from_u64(1), &mut self.benches[index as usize].partition));
-        self.pusher.apply(0, (LINK, Entry { stream: of(index).stream(1), action }), replica, None)
+        self.pusher.apply(0, LINK, Entry { stream: of(index).stream(1), action }, replica, None)
     }
 
     fn confirm(&mut self, index: i32, offset: i64) -> Option<Push> {
@@ -68,10 +68,10 @@ impl Leading {
         let mut counts = vec![0; self.benches.len()];
         while let Some((link, id, ..)) = self.pusher.next_turn() {
             let partition = &mut self.benches[id.index as usize].partition;
-            if let Step::Read { from, .. } = self.pusher.step((link, id), Some(partition), false) {
+            if let Step::Read { from, .. } = self.pusher.step(link, id, Some(partition), false) {
                 let read =
                     Ok(Some(Run { end_offset: from + 1, bytes: PUSH_BYTES, headers_crc: 0 }));
-                self.pusher.read_done((link, id), Some(partition), read).expect("a header");
+                self.pusher.read_done(link, id, Some(partition), read).expect("a header");
                 counts[id.index as usize] += 1;
             }
         }

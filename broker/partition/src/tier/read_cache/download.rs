@@ -78,7 +78,8 @@ impl Download {
     /// The download of chunk `number` in the `index` of the segment with this name.
     pub(super) fn of_chunk(
         id: ItemId,
-        (keys, name): (&Keys, &str),
+        keys: &Keys,
+        name: &str,
         index: &RemoteIndex,
         number: usize,
     ) -> Download {

@@ -40,19 +40,20 @@ impl Readers {
     pub fn note(
         &mut self,
         now_ms: i64,
-        (of, offsets): (TopicPartition, Range<i64>),
+        of: TopicPartition,
+        offsets: Range<i64>,
         bytes: usize,
         shared_bytes: usize,
     ) -> usize {
         let next = self.all.range((of, offsets.start)..=(of, i64::MAX)).next();
         let known = next.filter(|(_, it)| it.from <= offsets.start).map(|(key, _)| *key);
-        let earlier_bytes = match known.and_then(|key| self.remove(key)) {
+        let earlier_bytes = match known.and_then(|(of, offset)| self.remove(of, offset)) {
             Some(it) if it.from < offsets.start => it.earlier_bytes.saturating_add(it.last_bytes),
             Some(it) => it.earlier_bytes,
             None if bytes == 0 || self.all.len() >= READERS_MAX => return 0,
             None => 0,
         };
-        self.remove((of, offsets.end));
+        self.remove(of, offsets.end);
         let reader =
             Reader { from: offsets.start, earlier_bytes, last_bytes: bytes, used_ms: now_ms };
         self.all.insert((of, offsets.end), reader);
@@ -61,8 +62,10 @@ impl Readers {
         earlier_bytes.saturating_mul(AHEAD_FACTOR).min(AHEAD_BYTES_MAX).min(share)
     }
 
-    fn remove(&mut self, key: (TopicPartition, i64)) -> Option<Reader> {
-        self.all.remove(&key).inspect(|it| self.sequential -= usize::from(it.earlier_bytes > 0))
+    fn remove(&mut self, of: TopicPartition, offset: i64) -> Option<Reader> {
+        self.all
+            .remove(&(of, offset))
+            .inspect(|it| self.sequential -= usize::from(it.earlier_bytes > 0))
     }
 
     pub fn expire(&mut self, now_ms: i64) {

@@ -184,7 +184,7 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         number: usize,
     ) -> ItemId {
         let id = ItemId::index(source.of, segment).chunk_at(index.chunks[number].base_offset);
-        let plan = || Download::of_chunk(id, (source.keys, &segment.name), index, number);
+        let plan = || Download::of_chunk(id, source.keys, &segment.name, index, number);
         self.entries.expect(source.now_ms, id, plan);
         id
     }
@@ -215,10 +215,11 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         let mut records = Records { parts, bytes: 0, aborted, next_offset: from };
         let filled = self.fill(source, &mut records, offsets.end, bytes_max, min_one);
         if matches!(filled, Ok(()) | Err(Miss::Loading)) {
-            let read = (source.of, from..records.next_offset);
+            let read = from..records.next_offset;
             // The other half of the memory is for the chunks that readers wait for.
             let shared_bytes = self.entries.limits.chunk_bytes / 2;
-            let ahead_bytes = self.readers.note(source.now_ms, read, records.bytes, shared_bytes);
+            let ahead_bytes =
+                self.readers.note(source.now_ms, source.of, read, records.bytes, shared_bytes);
             self.read_ahead(source, records.next_offset, ahead_bytes);
         }
         records.aborted.sort_by_key(|txn| txn.last_offset);

@@ -25,7 +25,8 @@ impl Tier {
     pub fn poll<M: Memory>(
         &mut self,
         context: &TierContext,
-        (log, high_watermark): (&mut Log<M>, i64),
+        log: &mut Log<M>,
+        high_watermark: i64,
         out: &mut Vec<Command>,
     ) {
         let mut replica = Replica { tier: self, context, log, high_watermark, out };
@@ -36,8 +37,10 @@ impl Tier {
     pub fn answered<M: Memory>(
         &mut self,
         context: &TierContext,
-        (log, high_watermark): (&mut Log<M>, i64),
-        (ticket, answer): (Ticket, Answer),
+        log: &mut Log<M>,
+        high_watermark: i64,
+        ticket: Ticket,
+        answer: Answer,
         out: &mut Vec<Command>,
     ) {
         let leads = self.role.leads;
