@@ -27,9 +27,10 @@ const _: () = assert!(OFFSET_ENTRY_BYTES == 8 && TIME_ENTRY_BYTES == 12);
 const _: () = assert!(INDEX_BYTES_MAX / TIME_ENTRY_BYTES > 1);
 
 /// Why an index file cannot be trusted; the answer is always to rebuild it from the segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IndexError {
     /// The file's size is not a multiple of the entry size.
+    #[error("the index size, {bytes} bytes, is not a multiple of {entry_bytes}")]
     Size {
         /// The file's length.
         bytes: usize,
@@ -37,6 +38,7 @@ pub enum IndexError {
         entry_bytes: usize,
     },
     /// The file holds more entries than `segment.index.bytes` allows.
+    #[error("index of {entries} entries, at most {entries_max} are allowed")]
     TooMany {
         /// The number of entries in the file.
         entries: usize,
@@ -44,11 +46,13 @@ pub enum IndexError {
         entries_max: usize,
     },
     /// An entry is not greater than the previous entry. Trailing zeros also cause this error.
+    #[error("index entry {at} is not after entry {}", .at - 1)]
     NotIncreasing {
         /// The entry's number, from 0.
         at: usize,
     },
     /// An entry points at or past the segment's end, or at position 0, which is never indexed.
+    #[error("index entry {at} points to {position}, outside the segment")]
     Position {
         /// The entry's number, from 0.
         at: usize,
@@ -56,6 +60,7 @@ pub enum IndexError {
         position: u32,
     },
     /// An entry names an offset at or past the segment's end offset.
+    #[error("index entry {at} names offset {offset}, outside the segment")]
     Offset {
         /// The entry's number, from 0.
         at: usize,
@@ -63,6 +68,7 @@ pub enum IndexError {
         offset: i64,
     },
     /// An entry holds a negative timestamp, which is never indexed.
+    #[error("index entry {at} has the timestamp {timestamp}")]
     Timestamp {
         /// The entry's number, from 0.
         at: usize,
@@ -70,33 +76,6 @@ pub enum IndexError {
         timestamp: i64,
     },
 }
-
-impl std::fmt::Display for IndexError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match *self {
-            Self::Size { bytes, entry_bytes } => {
-                write!(f, "the index size, {bytes} bytes, is not a multiple of {entry_bytes}")
-            }
-            Self::TooMany { entries, entries_max } => {
-                write!(f, "index of {entries} entries, at most {entries_max} are allowed")
-            }
-            Self::NotIncreasing { at } => {
-                write!(f, "index entry {at} is not after entry {}", at - 1)
-            }
-            Self::Position { at, position } => {
-                write!(f, "index entry {at} points to {position}, outside the segment")
-            }
-            Self::Offset { at, offset } => {
-                write!(f, "index entry {at} names offset {offset}, outside the segment")
-            }
-            Self::Timestamp { at, timestamp } => {
-                write!(f, "index entry {at} has the timestamp {timestamp}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for IndexError {}
 
 /// The index has no free slot, so the segment must roll first. `is_full` predicts this error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

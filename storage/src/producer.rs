@@ -175,9 +175,10 @@ pub enum Verdict {
 }
 
 /// Why a batch must not be appended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerError {
     /// OUT_OF_ORDER_SEQUENCE_NUMBER.
+    #[error("sequence {found}, expected {expected}")]
     OutOfOrderSequence {
         /// The expected sequence.
         expected: i32,
@@ -185,6 +186,7 @@ pub enum ProducerError {
         found: i32,
     },
     /// INVALID_PRODUCER_EPOCH.
+    #[error("producer epoch {found}, the newest is {current}")]
     InvalidEpoch {
         /// The producer's newest epoch.
         current: i16,
@@ -193,8 +195,10 @@ pub enum ProducerError {
     },
     /// INVALID_TXN_STATE: a batch outside of the producer's open transaction (rule 36 of
     /// `wire/PROTOCOL.md`).
+    #[error("the batch is not part of the producer's open transaction")]
     InvalidTxnState,
     /// TRANSACTION_COORDINATOR_FENCED.
+    #[error("coordinator epoch {found}, the newest is {current}")]
     CoordinatorFenced {
         /// The epoch of the coordinator that wrote the producer's last marker.
         current: i32,
@@ -202,30 +206,9 @@ pub enum ProducerError {
         found: i32,
     },
     /// The table is full and every producer in it has a transaction open.
+    #[error("the producer table is full of open transactions")]
     TableFull,
 }
-
-impl std::fmt::Display for ProducerError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::OutOfOrderSequence { expected, found } => {
-                write!(f, "sequence {found}, expected {expected}")
-            }
-            Self::InvalidEpoch { current, found } => {
-                write!(f, "producer epoch {found}, the newest is {current}")
-            }
-            Self::InvalidTxnState => {
-                f.write_str("the batch is not part of the producer's open transaction")
-            }
-            Self::CoordinatorFenced { current, found } => {
-                write!(f, "coordinator epoch {found}, the newest is {current}")
-            }
-            Self::TableFull => f.write_str("the producer table is full of open transactions"),
-        }
-    }
-}
-
-impl std::error::Error for ProducerError {}
 
 /// The producers of one partition.
 #[derive(Clone, Debug)]

@@ -96,30 +96,21 @@ pub struct Completed {
 }
 
 /// Why a `.txnindex` file is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TxnIndexError {
     /// Not a whole number of entries, or more than [`TXN_INDEX_BYTES_MAX`].
+    #[error("transaction index of {bytes} bytes is truncated")]
     Size {
         /// The file's length.
         bytes: u64,
     },
     /// An entry holds an impossible value.
+    #[error("transaction index's entry {at} is invalid")]
     Entry {
         /// The entry's number, from 0.
         at: usize,
     },
 }
-
-impl std::fmt::Display for TxnIndexError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Size { bytes } => write!(f, "transaction index of {bytes} bytes is truncated"),
-            Self::Entry { at } => write!(f, "transaction index's entry {at} is invalid"),
-        }
-    }
-}
-
-impl std::error::Error for TxnIndexError {}
 
 /// The bytes of a segment's index.
 pub fn encode_index(aborted: &[AbortedTxn]) -> Vec<u8> {

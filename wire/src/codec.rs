@@ -13,7 +13,6 @@
 //! does not grow with the input.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use crate::uuid::Uuid;
 
@@ -36,13 +35,16 @@ pub const VARINT_BYTES_MAX: usize = 5;
 pub const VARLONG_BYTES_MAX: usize = 10;
 
 /// Why bytes cannot be decoded as the expected message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The input ends inside a field.
+    #[error("the data ends in the middle of a field")]
     Truncated,
     /// A length or count below -1, or a null length where null is not allowed.
+    #[error("length {0} is invalid")]
     Length(i64),
     /// A count of elements that the remaining bytes cannot hold.
+    #[error("{count} elements do not fit the remaining {remaining} bytes")]
     Count {
         /// The announced number of elements.
         count: u64,
@@ -50,20 +52,28 @@ pub enum DecodeError {
         remaining: usize,
     },
     /// The message would take more memory than its length allows.
+    #[error("the message has too many elements for its size")]
     Allowance,
     /// The message exceeds the limit of [`Reader::limited`].
+    #[error("the message has more elements than are allowed")]
     TooHeavy,
     /// A varint longer than its type.
+    #[error("a varint is longer than its type")]
     Varint,
     /// A string that is not UTF-8.
+    #[error("a string is not UTF-8")]
     NotUtf8,
     /// A field is null, but is not nullable in this version.
+    #[error("a field is null, which this version does not allow")]
     Null,
     /// Tags are out of order, or a tagged field's size does not match its content.
+    #[error("tagged field {0} is out of order or of a wrong size")]
     Tag(u32),
     /// Bytes left over after the message.
+    #[error("{0} unexpected bytes follow the message")]
     Trailing(usize),
     /// A record type, or a version of it, that this build does not know.
+    #[error("record type {key} version {version} is not known to this build")]
     Unknown {
         /// The record's type.
         key: u32,
@@ -71,34 +81,6 @@ pub enum DecodeError {
         version: i16,
     },
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DecodeError::Truncated => write!(f, "the data ends in the middle of a field"),
-            DecodeError::Length(length) => write!(f, "length {length} is invalid"),
-            DecodeError::Count { count, remaining } => {
-                write!(f, "{count} elements do not fit the remaining {remaining} bytes")
-            }
-            DecodeError::Allowance => write!(f, "the message has too many elements for its size"),
-            DecodeError::TooHeavy => write!(f, "the message has more elements than are allowed"),
-            DecodeError::Varint => write!(f, "a varint is longer than its type"),
-            DecodeError::NotUtf8 => write!(f, "a string is not UTF-8"),
-            DecodeError::Null => write!(f, "a field is null, which this version does not allow"),
-            DecodeError::Tag(tag) => {
-                write!(f, "tagged field {tag} is out of order or of a wrong size")
-            }
-            DecodeError::Trailing(bytes) => {
-                write!(f, "{bytes} unexpected bytes follow the message")
-            }
-            DecodeError::Unknown { key, version } => {
-                write!(f, "record type {key} version {version} is not known to this build")
-            }
-        }
-    }
-}
-
-impl std::error::Error for DecodeError {}
 
 /// The result of decoding.
 pub type Result<T> = std::result::Result<T, DecodeError>;

@@ -7,16 +7,9 @@
 use std::fmt;
 
 /// A number that is not an error code of Kafka 4.4.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0} is not an error code that this build knows")]
 pub struct UnknownCode(pub i16);
-
-impl fmt::Display for UnknownCode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} is not an error code that this build knows", self.0)
-    }
-}
-
-impl std::error::Error for UnknownCode {}
 
 macro_rules! error_codes {
     ($($(#[$meta:meta])* $code:literal $variant:ident $name:ident)*) => {

@@ -11,8 +11,6 @@
 //! they are read. Any change to these types needs a new version of [`API`].
 #![allow(missing_docs, reason = "rkyv generates public fields without documentation")]
 
-use std::fmt;
-
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -158,27 +156,18 @@ pub enum Push {
 }
 
 /// Why the bytes on a link are invalid. The receiver closes the link.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     /// The checksum of a header does not match.
+    #[error("a peer link message has a wrong checksum")]
     Checksum,
     /// The bytes are not a valid archive.
+    #[error("a peer link message is malformed")]
     Malformed,
     /// A report has too many entries, or a push announces too many bytes.
+    #[error("a peer link message is too large")]
     TooLarge,
 }
-
-impl fmt::Display for LinkError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            LinkError::Checksum => "a peer link message has a wrong checksum",
-            LinkError::Malformed => "a peer link message is malformed",
-            LinkError::TooLarge => "a peer link message is too large",
-        })
-    }
-}
-
-impl std::error::Error for LinkError {}
 
 impl Report {
     /// Appends the report to `out`, as the body of a request.

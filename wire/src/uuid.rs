@@ -55,18 +55,9 @@ impl fmt::Debug for Uuid {
 }
 
 /// The text is not 22 characters of URL-safe base64 that mean sixteen bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a UUID as 22 characters of URL-safe base64, such as AAAAAAAAAAAAAAAAAAAAAQ")]
 pub struct ParseUuidError;
-
-impl fmt::Display for ParseUuidError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            "expected a UUID as 22 characters of URL-safe base64, such as AAAAAAAAAAAAAAAAAAAAAQ",
-        )
-    }
-}
-
-impl std::error::Error for ParseUuidError {}
 
 impl FromStr for Uuid {
     type Err = ParseUuidError;

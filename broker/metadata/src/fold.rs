@@ -8,7 +8,6 @@
 //! - An error leaves the fold unusable: the log and this build disagree, and the node must not go
 //!   on.
 
-use std::fmt;
 use std::sync::Arc;
 
 use ringlog_wire::batch::{Batch, BatchError};
@@ -21,9 +20,13 @@ use crate::features;
 use crate::image::{Image, Position, Voter};
 
 /// Why the metadata log cannot be replayed.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum FoldError {
     /// The bytes at this offset are not a record that this build knows.
+    #[error(
+        "metadata record {offset} is unknown to this version of Ringlog ({error}); a newer \
+         version wrote it"
+    )]
     Record {
         /// The record's offset.
         offset: i64,
@@ -31,6 +34,7 @@ pub enum FoldError {
         error: DecodeError,
     },
     /// The batch at this offset is corrupt.
+    #[error("metadata batch at offset {offset}: {error}")]
     Batch {
         /// The batch's base offset, or the one expected there.
         offset: i64,
@@ -38,6 +42,7 @@ pub enum FoldError {
         error: BatchError,
     },
     /// A record's offset is not greater than the previous record's offset.
+    #[error("metadata record {offset} is out of order: it follows record {applied}")]
     Order {
         /// The record's offset.
         offset: i64,
@@ -45,6 +50,7 @@ pub enum FoldError {
         applied: i64,
     },
     /// A record refers to a topic that does not exist.
+    #[error("metadata record {offset}: no topic has the id {topic}")]
     NoTopic {
         /// The record's offset.
         offset: i64,
@@ -52,6 +58,7 @@ pub enum FoldError {
         topic: Uuid,
     },
     /// A ClearElr record names a topic that does not exist.
+    #[error("metadata record {offset}: no topic has the name {topic}")]
     NoTopicNamed {
         /// The record's offset.
         offset: i64,
@@ -59,6 +66,7 @@ pub enum FoldError {
         topic: String,
     },
     /// A record changes a partition that does not exist.
+    #[error("metadata record {offset}: topic {topic} has no partition {partition}")]
     NoPartition {
         /// The record's offset.
         offset: i64,
@@ -68,6 +76,7 @@ pub enum FoldError {
         partition: i32,
     },
     /// A change to a broker that is not registered under that epoch.
+    #[error("metadata record {offset}: broker {broker} is not registered with epoch {epoch}")]
     NoBroker {
         /// The record's offset.
         offset: i64,
@@ -77,6 +86,7 @@ pub enum FoldError {
         epoch: i64,
     },
     /// A partition has different numbers of replicas and directories.
+    #[error("metadata record {offset}: {replicas} replicas but {directories} directories")]
     Directories {
         /// The record's offset.
         offset: i64,
@@ -86,6 +96,7 @@ pub enum FoldError {
         directories: usize,
     },
     /// A ProducerIds record would lower the next producer id.
+    #[error("metadata record {offset}: next producer id goes back from {next} to {found}")]
     ProducerIds {
         /// The record's offset.
         offset: i64,
@@ -95,6 +106,7 @@ pub enum FoldError {
         found: i64,
     },
     /// A topic created twice under one name or id.
+    #[error("metadata record {offset}: topic {topic} already exists")]
     TopicTwice {
         /// The record's offset.
         offset: i64,
@@ -102,6 +114,11 @@ pub enum FoldError {
         topic: String,
     },
     /// A record sets a `metadata.version` that this build cannot replay.
+    #[error(
+        "metadata record {offset}: metadata.version {level} is not known to this version of \
+         Ringlog (up to {})",
+        features::METADATA_VERSION_LEVEL
+    )]
     MetadataVersion {
         /// The record's offset.
         offset: i64,
@@ -110,68 +127,12 @@ pub enum FoldError {
     },
     /// BeginTransaction appears inside a metadata transaction, or EndTransaction or
     /// AbortTransaction outside one.
+    #[error("metadata record {offset}: unexpected begin or end of a metadata transaction")]
     Transaction {
         /// The record's offset.
         offset: i64,
     },
 }
-
-impl fmt::Display for FoldError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use FoldError::*;
-        match self {
-            Record { offset, error } => write!(
-                f,
-                "metadata record {offset} is unknown to this version of Ringlog ({error}); a newer \
-                 version wrote it"
-            ),
-            Batch { offset, error } => write!(f, "metadata batch at offset {offset}: {error}"),
-            Order { offset, applied } => {
-                write!(f, "metadata record {offset} is out of order: it follows record {applied}")
-            }
-            NoTopic { offset, topic } => {
-                write!(f, "metadata record {offset}: no topic has the id {topic}")
-            }
-            NoTopicNamed { offset, topic } => {
-                write!(f, "metadata record {offset}: no topic has the name {topic}")
-            }
-            NoPartition { offset, topic, partition } => {
-                write!(f, "metadata record {offset}: topic {topic} has no partition {partition}")
-            }
-            NoBroker { offset, broker, epoch } => write!(
-                f,
-                "metadata record {offset}: broker {broker} is not registered with epoch {epoch}"
-            ),
-            Directories { offset, replicas, directories } => write!(
-                f,
-                "metadata record {offset}: {replicas} replicas but {directories} directories"
-            ),
-            ProducerIds { offset, next, found } => {
-                write!(
-                    f,
-                    "metadata record {offset}: next producer id goes back from {next} to {found}"
-                )
-            }
-            TopicTwice { offset, topic } => {
-                write!(f, "metadata record {offset}: topic {topic} already exists")
-            }
-            MetadataVersion { offset, level } => write!(
-                f,
-                "metadata record {offset}: metadata.version {level} is not known to this version \
-                 of Ringlog (up to {})",
-                features::METADATA_VERSION_LEVEL
-            ),
-            Transaction { offset } => {
-                write!(
-                    f,
-                    "metadata record {offset}: unexpected begin or end of a metadata transaction"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for FoldError {}
 
 /// Replays metadata records into an image. Inside a metadata transaction it also keeps the image
 /// from before the transaction.

@@ -9,8 +9,6 @@
 //! Invariant: decoding an encoded image gives that image, except for the quorum's leader, which
 //! snapshots do not name.
 
-use std::fmt;
-
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchError};
 use ringlog_wire::records::control::KRaftVersionRecord;
@@ -60,27 +58,18 @@ impl SnapshotId {
 }
 
 /// Why bytes are not a snapshot.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum SnapshotError {
     /// A batch is cut off, or fails its CRC.
+    #[error("the snapshot is corrupt: {0}")]
     Corrupt(BatchError),
     /// The header, the footer or a batch between them is missing.
+    #[error("the snapshot is incomplete")]
     Incomplete,
     /// The bytes are intact, but this build cannot apply their records.
+    #[error(transparent)]
     Records(FoldError),
 }
-
-impl fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SnapshotError::Corrupt(error) => write!(f, "the snapshot is corrupt: {error}"),
-            SnapshotError::Incomplete => f.write_str("the snapshot is incomplete"),
-            SnapshotError::Records(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for SnapshotError {}
 
 /// The snapshot of an image whose last record has the timestamp `last_record_ms`.
 pub fn encode(image: &Image, last_record_ms: i64) -> Vec<u8> {

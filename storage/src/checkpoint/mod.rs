@@ -22,7 +22,8 @@ pub use quorum::QuorumState;
 pub const CHECKPOINT_BYTES_MAX: usize = 64 << 20;
 
 /// What a small file should have held and what was found.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("at {at}: {what}, found {found:?}")]
 pub struct CheckpointError {
     /// The line, from 1.
     pub at: usize,
@@ -40,14 +41,6 @@ impl CheckpointError {
         Self { at, what, found: found.chars().take(Self::FOUND_CHARS_MAX).collect() }
     }
 }
-
-impl std::fmt::Display for CheckpointError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "at {}: {}, found {:?}", self.at, self.what, self.found)
-    }
-}
-
-impl std::error::Error for CheckpointError {}
 
 pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, CheckpointError> {
     if bytes.len() > CHECKPOINT_BYTES_MAX {

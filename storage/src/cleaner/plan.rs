@@ -46,11 +46,13 @@ pub(crate) enum LastBatch {
 }
 
 /// Why a round was abandoned. The log is intact.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CleanError {
     /// The disk is full or failed; a later round may succeed.
+    #[error(transparent)]
     Disk(DiskError),
     /// A file cannot be cleaned, and later rounds would fail at the same place.
+    #[error("{path} at byte {position}: {reason}")]
     Uncleanable {
         /// The file, relative to the data directory.
         path: PathBuf,
@@ -72,19 +74,6 @@ impl From<DiskError> for CleanError {
         CleanError::Disk(error)
     }
 }
-
-impl std::fmt::Display for CleanError {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            CleanError::Disk(error) => error.fmt(out),
-            CleanError::Uncleanable { path, position, reason } => {
-                write!(out, "{} at byte {position}: {reason}", path.display())
-            }
-        }
-    }
-}
-
-impl std::error::Error for CleanError {}
 
 impl Plan {
     /// Makes this round keep all tombstones and transaction markers, however old they are. A

@@ -29,16 +29,19 @@ pub struct Appended {
 }
 
 /// Why a batch was not appended. Nothing has changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// The producer's sequence or epoch does not fit.
+    #[error(transparent)]
     Producer(ProducerError),
     /// The batch's leader epoch is older than the log's.
+    #[error("the leader epoch is older than the log's, {latest}")]
     StaleEpoch {
         /// The newest epoch in the log.
         latest: i32,
     },
     /// A leader's batch does not begin where the follower's log ends.
+    #[error("the batch begins at offset {found}, the log ends at {expected}")]
     UnexpectedOffset {
         /// The log's end.
         expected: i64,
@@ -46,39 +49,21 @@ pub enum AppendError {
         found: i64,
     },
     /// The batch is larger than a segment may be.
+    #[error("the batch is larger than segment.bytes = {segment_bytes}")]
     TooLarge {
         /// `segment.bytes`.
         segment_bytes: u64,
     },
     /// The header is impossible: for example, a count or delta is negative, or an offset overflows.
+    #[error("the batch's header is invalid")]
     Malformed,
     /// No chunk memory is left, or too many segments are unsealed. Try again later.
+    #[error("the memory for log chunks is exhausted")]
     NoMemory,
     /// An operation failed; see [`Log::failure`].
+    #[error("the log failed and must be reopened")]
     Failed,
 }
-
-impl std::fmt::Display for AppendError {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            AppendError::Producer(error) => error.fmt(out),
-            AppendError::StaleEpoch { latest } => {
-                write!(out, "the leader epoch is older than the log's, {latest}")
-            }
-            AppendError::UnexpectedOffset { expected, found } => {
-                write!(out, "the batch begins at offset {found}, the log ends at {expected}")
-            }
-            AppendError::TooLarge { segment_bytes } => {
-                write!(out, "the batch is larger than segment.bytes = {segment_bytes}")
-            }
-            AppendError::Malformed => out.write_str("the batch's header is invalid"),
-            AppendError::NoMemory => out.write_str("the memory for log chunks is exhausted"),
-            AppendError::Failed => out.write_str("the log failed and must be reopened"),
-        }
-    }
-}
-
-impl std::error::Error for AppendError {}
 
 /// Extracts the fields of a batch that the producer table needs.
 pub(crate) fn producer_batch(header: &BatchHeader, base_offset: i64) -> ProducerBatch {

@@ -110,9 +110,10 @@ impl RecoveryReport {
 }
 
 /// Why a log cannot be opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The disk failed.
+    #[error("{path}: {error}")]
     Disk {
         /// The file or directory that was accessed.
         path: PathBuf,
@@ -121,6 +122,7 @@ pub enum OpenError {
     },
     /// A flush failed. Earlier writes may be lost without any further error, and a second flush
     /// would succeed without them. The log is not opened again until the process restarts.
+    #[error("{path}: a flush failed: {error}")]
     Flush {
         /// The file that was being flushed.
         path: PathBuf,
@@ -128,6 +130,7 @@ pub enum OpenError {
         error: DiskError,
     },
     /// `partition.metadata` names another topic.
+    #[error("{PARTITION_METADATA} says {found}, expected topic id {expected}")]
     TopicId {
         /// The expected topic id.
         expected: Uuid,
@@ -135,9 +138,11 @@ pub enum OpenError {
         found: String,
     },
     /// There is data, but no readable `partition.metadata`.
+    #[error("there are segments but no readable {PARTITION_METADATA}")]
     NoTopicId,
     /// Durable records are lost to damage, or would be lost if the log were truncated at the
     /// damage.
+    #[error("records are missing: the log ends at offset {end}, but had reached {expected}")]
     RecordsLost {
         /// The offset at which the log ends now.
         end: i64,
@@ -146,12 +151,20 @@ pub enum OpenError {
     },
     /// The first segment begins at this offset, and without the leader epochs nothing tells whether
     /// earlier segments have expired or are lost.
+    #[error(
+        "{EPOCHS_NAME} is missing or damaged, so segments before offset {0} may be lost too: move \
+         this replica to another broker. If those records have expired, create an empty file of \
+         that name and restart the broker"
+    )]
     UnknownStart(i64),
     /// A journal has records of this log that could not be written to its segments.
+    #[error("the newest records are only in the journal")]
     Stranded,
     /// This segment holds messages of format 0 or 1. It is left as it is.
+    #[error("{0} has messages of format 0 or 1: keep this partition on Apache Kafka")]
     OldFormat(PathBuf),
     /// The file that an interrupted compaction was putting in place is corrupt.
+    #[error("{name} of an interrupted compaction is corrupt at byte {position}")]
     Swap {
         /// Its name.
         name: String,
@@ -159,46 +172,6 @@ pub enum OpenError {
         position: u64,
     },
 }
-
-impl std::fmt::Display for OpenError {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            OpenError::Disk { path, error } => write!(out, "{}: {error}", path.display()),
-            OpenError::Flush { path, error } => {
-                write!(out, "{}: a flush failed: {error}", path.display())
-            }
-            OpenError::TopicId { expected, found } => {
-                write!(out, "{PARTITION_METADATA} says {found}, expected topic id {expected}")
-            }
-            OpenError::RecordsLost { end, expected } => {
-                write!(
-                    out,
-                    "records are missing: the log ends at offset {end}, but had reached {expected}"
-                )
-            }
-            OpenError::UnknownStart(offset) => write!(
-                out,
-                "{EPOCHS_NAME} is missing or damaged, so segments before offset {offset} may be \
-                 lost too: move this replica to another broker. If those records have expired, \
-                 create an empty file of that name and restart the broker"
-            ),
-            OpenError::OldFormat(path) => write!(
-                out,
-                "{} has messages of format 0 or 1: keep this partition on Apache Kafka",
-                path.display()
-            ),
-            OpenError::Stranded => out.write_str("the newest records are only in the journal"),
-            OpenError::NoTopicId => {
-                write!(out, "there are segments but no readable {PARTITION_METADATA}")
-            }
-            OpenError::Swap { name, position } => {
-                write!(out, "{name} of an interrupted compaction is corrupt at byte {position}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for OpenError {}
 
 /// Says which file an error is about.
 pub(super) fn at<T>(path: &Path, result: Result<T, DiskError>) -> Result<T, OpenError> {

@@ -30,16 +30,19 @@ const _: () = assert!(COUNT_AT == 6 && ENTRIES_AT == 10 && ENTRY_BYTES == 46);
 type EntryBytes = [u8; ENTRY_BYTES];
 
 /// Why a snapshot cannot be used; the state is then rebuilt from the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// Shorter than its header, or not as long as its count says.
+    #[error("producer snapshot has an invalid size of {bytes} bytes")]
     Size {
         /// The file's length.
         bytes: usize,
     },
     /// Not version 1.
+    #[error("producer snapshot of version {0}, not 1")]
     Version(i16),
     /// The checksum differs.
+    #[error("producer snapshot's CRC is {stated:08x}, but the computed CRC is {computed:08x}")]
     Crc {
         /// The CRC stored in the file.
         stated: u32,
@@ -48,32 +51,12 @@ pub enum SnapshotError {
     },
     /// An entry holds an impossible value, such as a negative id, a delta larger than its offset,
     /// or a duplicate id.
+    #[error("producer snapshot's entry {at} is invalid")]
     Entry {
         /// The entry's number, from 0.
         at: usize,
     },
 }
-
-impl std::fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Size { bytes } => {
-                write!(f, "producer snapshot has an invalid size of {bytes} bytes")
-            }
-            Self::Version(version) => write!(f, "producer snapshot of version {version}, not 1"),
-            Self::Crc { stated, computed } => {
-                write!(
-                    f,
-                    "producer snapshot's CRC is {stated:08x}, but the computed CRC is \
-                    {computed:08x}"
-                )
-            }
-            Self::Entry { at } => write!(f, "producer snapshot's entry {at} is invalid"),
-        }
-    }
-}
-
-impl std::error::Error for SnapshotError {}
 
 /// A handle to a snapshot in progress. Dropping the handle abandons the snapshot.
 #[derive(Debug)]

@@ -1,11 +1,10 @@
 //! The reasons for which a record batch is refused.
 
-use std::fmt;
-
 /// Why bytes are not a good batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The bytes end before the batch does.
+    #[error("the batch needs {need} bytes, but only {have} are present")]
     Truncated {
         /// Bytes that the batch has, as far as is known.
         need: usize,
@@ -13,10 +12,13 @@ pub enum BatchError {
         have: usize,
     },
     /// Not format 2.
+    #[error("batch format {0}; only format 2 is accepted")]
     Magic(i8),
     /// A batch length that cannot hold a header.
+    #[error("batch length {0} is invalid")]
     Length(i32),
     /// The bytes are not those that were sent.
+    #[error("crc32c is {computed:#010x}, the batch says {stored:#010x}")]
     Crc {
         /// In the header.
         stored: u32,
@@ -24,64 +26,37 @@ pub enum BatchError {
         computed: u32,
     },
     /// A compression number that is not Kafka's.
+    #[error("compression {0} is not known")]
     Compression(u8),
     /// The records are compressed, so they cannot be looked at.
+    #[error("the records are compressed")]
     Compressed,
     /// A record is not framed as the format says; the number is its index in the batch.
+    #[error("record {0} is malformed")]
     Record(u32),
     /// A record's offset delta is not its index.
+    #[error("record {0} has an unexpected offset delta")]
     OffsetDelta(u32),
     /// A negative count of records.
+    #[error("record count {0} is invalid")]
     RecordsCount(i32),
     /// Bytes follow the last record.
+    #[error("{0} bytes follow the last record")]
     Trailing(usize),
     /// The records cannot be decompressed; the codec's name.
+    #[error("the records cannot be decompressed with {0}")]
     Corrupt(&'static str),
     /// The records open to more than a batch may hold.
+    #[error("the records decompress to more than {bytes_max} bytes")]
     Inflated {
         /// The limit, [`super::INFLATED_BYTES_MAX`]. It applies to one batch, and to all batches of
         /// a request together.
         bytes_max: u64,
     },
     /// The records, compressed anew, are larger than they may be.
+    #[error("the recompressed records are larger than {bytes_max} bytes")]
     Deflated {
         /// The limit that was given.
         bytes_max: usize,
     },
 }
-
-impl fmt::Display for BatchError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BatchError::Truncated { need, have } => {
-                write!(f, "the batch needs {need} bytes, but only {have} are present")
-            }
-            BatchError::Magic(magic) => {
-                write!(f, "batch format {magic}; only format 2 is accepted")
-            }
-            BatchError::Length(length) => write!(f, "batch length {length} is invalid"),
-            BatchError::Crc { stored, computed } => {
-                write!(f, "crc32c is {computed:#010x}, the batch says {stored:#010x}")
-            }
-            BatchError::Compression(kind) => write!(f, "compression {kind} is not known"),
-            BatchError::Compressed => write!(f, "the records are compressed"),
-            BatchError::Record(index) => write!(f, "record {index} is malformed"),
-            BatchError::OffsetDelta(index) => {
-                write!(f, "record {index} has an unexpected offset delta")
-            }
-            BatchError::RecordsCount(count) => write!(f, "record count {count} is invalid"),
-            BatchError::Trailing(bytes) => write!(f, "{bytes} bytes follow the last record"),
-            BatchError::Corrupt(codec) => {
-                write!(f, "the records cannot be decompressed with {codec}")
-            }
-            BatchError::Inflated { bytes_max } => {
-                write!(f, "the records decompress to more than {bytes_max} bytes")
-            }
-            BatchError::Deflated { bytes_max } => {
-                write!(f, "the recompressed records are larger than {bytes_max} bytes")
-            }
-        }
-    }
-}
-
-impl std::error::Error for BatchError {}
