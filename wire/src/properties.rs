@@ -9,9 +9,14 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 /// Some editors put these bytes at the start of a file.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
+/// An entry has a malformed `\u` escape.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("\\u must be followed by 4 hexadecimal digits; write a backslash as \\\\")]
+pub struct InvalidEscape;
+
 /// A key and its value, or the reason why they cannot be read. The reason never quotes the value,
 /// which may be a password.
-pub type Pair = Result<(String, String), String>;
+pub type Pair = Result<(String, String), InvalidEscape>;
 
 /// Returns the entries of a file in their order, each with the number of its first line.
 pub fn parse(bytes: &[u8]) -> Vec<(usize, Pair)> {
@@ -52,7 +57,10 @@ fn split(line: &str) -> Pair {
 }
 
 /// Reads up to the first character for which `is_end` holds, and resolves backslashes.
-fn unescape(rest: &mut Peekable<Chars<'_>>, is_end: fn(char) -> bool) -> Result<String, String> {
+fn unescape(
+    rest: &mut Peekable<Chars<'_>>,
+    is_end: fn(char) -> bool,
+) -> Result<String, InvalidEscape> {
     // Java's strings are UTF-16: two `\u` escapes may stand for one character.
     let mut units = Vec::new();
     while let Some(next) = rest.next_if(|next| !is_end(*next)) {
@@ -68,7 +76,7 @@ fn unescape(rest: &mut Peekable<Chars<'_>>, is_end: fn(char) -> bool) -> Result<
             Some('r') => 0x0d,
             Some('u') => (0..4)
                 .try_fold(0, |unit, _| Some(unit * 16 + rest.next()?.to_digit(16)? as u16))
-                .ok_or("\\u must be followed by 4 hexadecimal digits; write a backslash as \\\\")?,
+                .ok_or(InvalidEscape)?,
             literal => literal.unwrap_or(next) as u16,
         });
     }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_metadata::MetadataError;
 use ringlog_metadata::access::filter;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_acls::DeleteAclsFilter;
@@ -41,12 +42,12 @@ fn list(policy: Policy<'_>, request: DescribeAclsRequest) -> DescribeAclsRespons
         operation: request.operation,
         permission_type: request.permission_type,
     };
-    let disabled =
-        (ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker".into());
-    if let Err((error_code, text)) = policy.authorizer.ok_or(disabled).and(filter::check(&asked)) {
+    let text = "No Authorizer is configured on the broker";
+    let disabled = MetadataError::new(ErrorCode::SecurityDisabled, text);
+    if let Err(error) = policy.authorizer.ok_or(disabled).and(filter::check(&asked)) {
         return DescribeAclsResponse {
-            error_code,
-            error_message: Some(text),
+            error_code: error.code,
+            error_message: Some(error.message),
             ..Default::default()
         };
     }

@@ -11,9 +11,9 @@ use ringlog_controller::decisions::alter::{
     Change, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
     check_cordon_support, check_repetitions,
 };
-use ringlog_metadata::MetadataError;
 use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_metadata::{InvalidSetting, MetadataError};
 use ringlog_wire::api::alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
 use ringlog_wire::api::incremental_alter_configs::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
@@ -42,7 +42,7 @@ fn check_cordons(world: &World, change: &ResourceChange) -> Result<(), MetadataE
         change.changes.iter().filter(|(name, op, _)| name == CORDONED && *op != Op::Subtract);
     let mut values = added.filter(|_| is_own).filter_map(|(.., value)| value.as_deref());
     let checked = values.try_for_each(|value| check_cordoned(value, &world.config.log_dirs));
-    checked.map_err(|why| (ErrorCode::InvalidRequest, why))
+    checked.map_err(|why| MetadataError::new(ErrorCode::InvalidRequest, why))
 }
 
 /// Checks that this broker has the memory for a new limit on the size of batches. A stored value
@@ -57,7 +57,7 @@ fn check_batch_limit(world: &World, change: &ResourceChange) -> Result<(), Metad
     match change.changes.iter().find(|(name, ..)| name == setting) {
         Some((_, Op::Set, Some(value))) if stored() != Some(value) => {
             let checked = world.config.check_batch_limit(setting, value);
-            checked.map_err(|why| (ErrorCode::InvalidConfig, why.to_string()))
+            checked.map_err(|why| MetadataError::new(ErrorCode::InvalidConfig, why))
         }
         _ => Ok(()),
     }
@@ -118,7 +118,9 @@ impl Checked {
                 let result = verdict.and_then(|name| {
                     let found = results.as_ref().map_err(Clone::clone)?.get(&(kind, name));
                     let text = "The controller has given no result for this resource.";
-                    found.cloned().unwrap_or(Err((ErrorCode::UnknownServerError, text.into())))
+                    found
+                        .cloned()
+                        .unwrap_or(Err(MetadataError::new(ErrorCode::UnknownServerError, text)))
                 });
                 ((kind, given), result)
             };
@@ -139,7 +141,7 @@ impl Checked {
 }
 
 fn result_of(code: ErrorCode, message: Option<String>) -> Result<(), MetadataError> {
-    if code.is_none() { Ok(()) } else { Err((code, message.unwrap_or_default())) }
+    if code.is_none() { Ok(()) } else { Err(MetadataError::new(code, message.unwrap_or_default())) }
 }
 
 /// Answers an AlterConfigs request.
@@ -221,20 +223,20 @@ fn read<Q: Message>(request: &Request<'_>) -> Result<Q, BadRequest> {
 
 /// The name under which a resource is stored in the metadata log, or the reason why the name is
 /// invalid.
-fn name_inside(world: &World, kind: i8, name: &str) -> Result<String, String> {
+fn name_inside(world: &World, kind: i8, name: &str) -> Result<String, InvalidSetting> {
     let is_of_node = kind == RESOURCE_BROKER || kind == RESOURCE_BROKER_LOGGER;
     if !is_of_node || (name.is_empty() && kind == RESOURCE_BROKER) {
         return Ok(name.to_string());
     }
     let Ok(id) = name.parse::<i32>() else {
-        return Err(format!("Node id must be an integer, but it is: {name}"));
+        return Err(InvalidSetting(format!("Node id must be an integer, but it is: {name}")));
     };
     let own = world.config.node_id;
     if id == own {
         return Ok(own.to_string());
     }
-    Err(match kind {
+    Err(InvalidSetting(match kind {
         RESOURCE_BROKER => format!("Unexpected broker id, expected {own}, but received {id}"),
         _ => format!("Unexpected node id. Expected {own}, but received {id}"),
-    })
+    }))
 }

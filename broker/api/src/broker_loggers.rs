@@ -11,9 +11,9 @@ use tracing::level_filters::LevelFilter;
 
 /// Makes all changes of a broker logger resource, or none of them.
 pub(crate) fn alter(resource: &ResourceChange, validate_only: bool) -> Result<(), MetadataError> {
-    let invalid = |text: &str| (ErrorCode::InvalidRequest, text.to_string());
+    let invalid = |text: &str| MetadataError::new(ErrorCode::InvalidRequest, text);
     check_form(resource)?;
-    resource.name.as_ref().map_err(|why| invalid(why))?;
+    resource.name.as_ref().map_err(|why| invalid(&why.0))?;
     let mut loggers = loggers::lock().ok_or_else(|| invalid("This process has no loggers."))?;
     let levels = resource
         .changes
@@ -38,7 +38,7 @@ fn new_level(
     op: Op,
     value: Option<&str>,
 ) -> Result<Option<LevelFilter>, MetadataError> {
-    let refuse = |code, text: &str| Err((code, text.to_string()));
+    let refuse = |code, text: &str| Err(MetadataError::new(code, text));
     match op {
         Op::Append | Op::Subtract | Op::Unknown(_) => {
             refuse(ErrorCode::InvalidRequest, "A logger's level can only be set or deleted.")

@@ -17,10 +17,7 @@ pub fn reply(
     results: impl Iterator<Item = (Resource, Result<(), MetadataError>)>,
 ) -> Reply<Slice> {
     let responses = results.map(|((kind, name), result)| {
-        let (error_code, error_message) = match result {
-            Ok(()) => (ErrorCode::None, None),
-            Err((code, text)) => (code, Some(text)),
-        };
+        let (error_code, error_message) = MetadataError::fields(result);
         AlterConfigsResourceResponse {
             error_code,
             error_message,

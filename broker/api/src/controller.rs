@@ -155,7 +155,8 @@ impl<'a> Call<'a> {
         change: VoterChange,
     ) -> Result<(), MetadataError> {
         if cluster_id.is_some_and(|id| id != self.node.quorum.config().cluster_id) {
-            return Err((ErrorCode::InconsistentClusterId, "The cluster has another id.".into()));
+            let text = "The cluster has another id.";
+            return Err(MetadataError::new(ErrorCode::InconsistentClusterId, text));
         }
         if let VoterChange::Add(it) | VoterChange::Replace(it) | VoterChange::Update(it) = &change {
             let is_reachable =
@@ -168,7 +169,7 @@ impl<'a> Call<'a> {
             {
                 let text = "A voter needs a node id, a directory id, and an address for the \
                             controllers' listener.";
-                return Err((ErrorCode::InvalidRequest, text.into()));
+                return Err(MetadataError::new(ErrorCode::InvalidRequest, text));
             }
         }
         self.node.change_voters(self.now_ms, change)
@@ -184,12 +185,8 @@ fn now(request: &Request<'_>, response: &impl Message) -> Handled {
 }
 
 fn status(result: Result<(), MetadataError>) -> StatusResponse {
-    let (error_code, error_message) = result.err().unzip();
-    StatusResponse {
-        throttle_time_ms: 0,
-        error_code: error_code.unwrap_or_default(),
-        error_message,
-    }
+    let (error_code, error_message) = MetadataError::fields(result);
+    StatusResponse { throttle_time_ms: 0, error_code, error_message }
 }
 
 fn code_of<T>(result: &Result<T, ErrorCode>) -> ErrorCode {
@@ -265,8 +262,8 @@ pub(crate) fn update_voter(call: &mut Call<'_>, request: &Request<'_>) -> Handle
     };
     let error_code = match call.change_voters(asked.cluster_id, VoterChange::Update(voter)) {
         // Apache controllers also send this under `kraft.version` 0, where nothing has to change.
-        Ok(()) | Err((ErrorCode::UnsupportedVersion, _)) => ErrorCode::None,
-        Err((code, _)) => code,
+        Ok(()) | Err(MetadataError { code: ErrorCode::UnsupportedVersion, .. }) => ErrorCode::None,
+        Err(error) => error.code,
     };
     now(request, &UpdateRaftVoterResponse { throttle_time_ms: 0, error_code })
 }
@@ -330,7 +327,7 @@ pub(crate) fn heartbeat(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
 pub(crate) fn unregister_broker(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     let UnregisterBrokerRequest { broker_id } = read(request)?;
     let done = call.try_decide(|it, now_ms, out| it.unregister_broker(now_ms, broker_id, out));
-    call.decided(request, &status(done.map_err(|code| (code, code.name().into()))))
+    call.decided(request, &status(done.map_err(|code| MetadataError::new(code, code.name()))))
 }
 
 pub(crate) fn unregister_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
@@ -339,8 +336,10 @@ pub(crate) fn unregister_controller(call: &mut Call<'_>, request: &Request<'_>) 
     let done =
         call.try_decide(|it, now_ms, out| it.unregister_controller(now_ms, id, is_voter, out));
     let explained = |code: ErrorCode| match code {
-        ErrorCode::InvalidRequest => (code, "Remove the controller from the voters first.".into()),
-        _ => (code, code.name().into()),
+        ErrorCode::InvalidRequest => {
+            MetadataError::new(code, "Remove the controller from the voters first.")
+        }
+        _ => MetadataError::new(code, code.name()),
     };
     call.decided(request, &status(done.map_err(explained)))
 }
@@ -348,7 +347,7 @@ pub(crate) fn unregister_controller(call: &mut Call<'_>, request: &Request<'_>) 
 pub(crate) fn register_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     let asked = read(request)?;
     let done = call.try_decide(|it, now_ms, out| it.register_controller(now_ms, asked, out));
-    call.decided(request, &status(done.map_err(|code| (code, code.name().into()))))
+    call.decided(request, &status(done.map_err(|code| MetadataError::new(code, code.name()))))
 }
 
 pub(crate) fn alter_partition(call: &mut Call<'_>, request: &Request<'_>) -> Handled {

@@ -10,8 +10,8 @@ use ringlog_controller::decisions::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIE
 use ringlog_metadata::access::Operation::DescribeConfigs;
 use ringlog_metadata::describe::{Entry, Wanted};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use ringlog_metadata::names;
 use ringlog_metadata::topic_config::{ConfigSources, Source};
+use ringlog_metadata::{MetadataError, names};
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -32,7 +32,6 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// `ConfigSource` of a broker logger's level.
 const SOURCE_LOGGER: i8 = 6;
 
-type ResourceError = (ErrorCode, String);
 /// The broker's static settings, computed on first use.
 type Statics = Option<BTreeMap<String, String>>;
 
@@ -51,9 +50,11 @@ pub fn handle_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handl
     let describe = |resource: &DescribeConfigsResource| {
         let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
         match guard.check(DescribeConfigs, guarded) {
-            Err(code) => Err((code, message_of(code).into())),
+            Err(code) => Err(MetadataError::new(code, message_of(code))),
             Ok(()) if allowed.next().is_some() => entries_of(call.node.config_sources(), resource),
-            Ok(()) => Err((ErrorCode::InvalidRequest, "Ask a broker for so many.".into())),
+            Ok(()) => {
+                Err(MetadataError::new(ErrorCode::InvalidRequest, "Ask a broker for so many."))
+            }
         }
     };
     Ok(Answer::Now(reply(request, &body, describe).bytes))
@@ -63,7 +64,7 @@ pub fn handle_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handl
 fn reply(
     request: &Request<'_>,
     body: &DescribeConfigsRequest,
-    mut describe: impl FnMut(&DescribeConfigsResource) -> Result<Vec<Entry>, ResourceError>,
+    mut describe: impl FnMut(&DescribeConfigsResource) -> Result<Vec<Entry>, MetadataError>,
 ) -> Reply<Slice> {
     // Describe a duplicate resource only once, as Metadata does with topics.
     let mut seen = HashSet::new();
@@ -80,7 +81,7 @@ fn reply(
         for resource in asked {
             let entries = match out.len() {
                 ..ANSWER_BYTES_MAX => describe(resource),
-                _ => Err((ErrorCode::InvalidRequest, "Ask for fewer resources.".into())),
+                _ => Err(MetadataError::new(ErrorCode::InvalidRequest, "Ask for fewer resources.")),
             };
             let result = result_of(body, resource, entries);
             result.visit_errors(&mut |code| errors.push(code));
@@ -97,10 +98,11 @@ fn describe(
     view: &View<'_>,
     resource: &DescribeConfigsResource,
     statics: &mut Statics,
-) -> Result<Vec<Entry>, ResourceError> {
+) -> Result<Vec<Entry>, MetadataError> {
     let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
-    let world =
-        view.open(DescribeConfigs, guarded).map_err(|code| (code, message_of(code).into()))?;
+    let world = view
+        .open(DescribeConfigs, guarded)
+        .map_err(|code| MetadataError::new(code, message_of(code)))?;
     let mut sources = world.config_sources();
     if resource.resource_type == RESOURCE_BROKER && !resource.resource_name.is_empty() {
         sources.statics = statics.get_or_insert_with(|| statics_of(world));
@@ -120,11 +122,11 @@ fn statics_of(world: &World) -> BTreeMap<String, String> {
 fn result_of(
     body: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
-    entries: Result<Vec<Entry>, ResourceError>,
+    entries: Result<Vec<Entry>, MetadataError>,
 ) -> DescribeConfigsResult {
     let (error_code, error_message, configs) = match entries {
         Ok(entries) => (ErrorCode::None, String::new(), entries),
-        Err((code, text)) => (code, text, Vec::new()),
+        Err(error) => (error.code, error.message, Vec::new()),
     };
     DescribeConfigsResult {
         error_code,
@@ -138,16 +140,16 @@ fn result_of(
 fn entries_of(
     sources: ConfigSources<'_>,
     resource: &DescribeConfigsResource,
-) -> Result<Vec<Entry>, ResourceError> {
+) -> Result<Vec<Entry>, MetadataError> {
     let name = resource.resource_name.as_str();
     let wanted = Wanted::new(resource.configuration_keys.as_deref());
-    let invalid = |text: String| (ErrorCode::InvalidRequest, text);
+    let invalid = |text: String| MetadataError::new(ErrorCode::InvalidRequest, text);
     match resource.resource_type {
         RESOURCE_TOPIC => {
             names::check_topic_name(name)
-                .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
+                .map_err(|error| MetadataError::new(ErrorCode::InvalidTopicException, error))?;
             if sources.image.topic_named(name).is_none() {
-                return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
+                return Err(MetadataError::new(ErrorCode::UnknownTopicOrPartition, String::new()));
             }
             Ok(sources.describe_topic(name, &wanted))
         }
@@ -187,13 +189,13 @@ fn check_broker_id(
     own: i32,
     name: &str,
     unexpected: impl Fn(i32) -> String,
-) -> Result<(), ResourceError> {
+) -> Result<(), MetadataError> {
     let why = match name.parse::<i32>() {
         Ok(id) if id == own => return Ok(()),
         Ok(id) => unexpected(id),
         Err(_) => format!("Broker id must be an integer, but it is: {name}"),
     };
-    Err((ErrorCode::InvalidRequest, why))
+    Err(MetadataError::new(ErrorCode::InvalidRequest, why))
 }
 
 fn told(

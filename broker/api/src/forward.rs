@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ringlog_coordinators::group::streams::TopicCreation;
+use ringlog_metadata::MetadataError;
 use ringlog_metadata::access::Principal;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
@@ -55,10 +56,10 @@ pub fn handle(request: &Request<'_>) -> Outcome {
                 Outcome::Reply(Reply { errors, ..framed(&response) })
             }
             // On a new connection the client asks for the API versions again.
-            Err((code @ ErrorCode::UnsupportedVersion, _)) => {
+            Err(MetadataError { code: code @ ErrorCode::UnsupportedVersion, .. }) => {
                 Outcome::Close(format!("{} cannot be forwarded: {code}", to.api.name))
             }
-            Err((code, message)) => {
+            Err(MetadataError { code, message }) => {
                 let parsed = RequestHeader::parse(to.api, &envelope.request_data);
                 let (_, body) = parsed.expect("this broker has encoded the header");
                 let decoded = Forwardable::decode(to.api, to.version, body);
@@ -77,7 +78,7 @@ pub fn call<R: Message>(
     api: &'static Api,
     version: i16,
     body: &impl Message,
-    respond: impl FnOnce(&World, Result<R, (ErrorCode, String)>) -> Reply<Slice> + 'static,
+    respond: impl FnOnce(&World, Result<R, MetadataError>) -> Reply<Slice> + 'static,
 ) -> Outcome {
     let mut bytes = Vec::new();
     body.write(version, &mut bytes);
@@ -154,7 +155,7 @@ pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, Failure>) -> Vec<
             .filter(|it| ![ErrorCode::None, ErrorCode::TopicAlreadyExists].contains(&it.error_code))
             .map(|it| (it.name, it.error_message.unwrap_or_else(|| it.error_code.to_string())))
             .collect(),
-        Err((_, why)) => names.into_iter().map(|name| (name, why.clone())).collect(),
+        Err(error) => names.into_iter().map(|name| (name, error.to_string())).collect(),
     }
 }
 
@@ -163,7 +164,7 @@ fn decoded<R: Message>(
     api: &'static Api,
     version: i16,
     result: Result<Vec<u8>, Failure>,
-) -> Result<R, (ErrorCode, String)> {
+) -> Result<R, MetadataError> {
     let decode = |response: Vec<u8>| {
         let (_, body) = header::parse_response(api, version, &response).ok()?;
         R::read(version, body).ok()
@@ -209,9 +210,9 @@ fn wrap_parts(
 }
 
 /// The error that tells a client why its request has no response from the controller.
-fn explain(failure: Failure) -> (ErrorCode, String) {
+fn explain(failure: Failure) -> MetadataError {
     let (code, message) = match failure {
-        Failure::Invalid(why) => return (ErrorCode::InvalidRequest, why),
+        Failure::Invalid(why) => return MetadataError::new(ErrorCode::InvalidRequest, why),
         Failure::ControllerFailed => (
             ErrorCode::KafkaStorageError,
             "The controller has stopped after an error, so topics and settings cannot change. \
@@ -240,7 +241,7 @@ fn explain(failure: Failure) -> (ErrorCode, String) {
             &*format!("The controller refuses requests that this broker forwards: {code}."),
         ),
     };
-    (code, message.into())
+    MetadataError::new(code, message)
 }
 
 /// Checks that a request which brokers forward is well-formed and not too large.

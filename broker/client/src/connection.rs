@@ -198,7 +198,7 @@ impl Connection {
             let id = self.send(api, login::VERSION, |out| out.extend(body))?;
             self.receive(api, login::VERSION, id)
         };
-        Login::run(credentials, nonce, exchange, refused)
+        Login::run(credentials, nonce, exchange, |error| refused(error.to_string()))
     }
 }
 

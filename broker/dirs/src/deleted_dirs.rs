@@ -98,7 +98,8 @@ impl DeletedDirs {
         &self,
         found: &mut Found,
         ids: &BTreeMap<String, Uuid>,
-        (image, metadata): (&Image, &DataDir),
+        image: &Image,
+        metadata: &DataDir,
     ) -> io::Result<()> {
         for dir in found.deleted.drain(..) {
             self.sweep(dir);

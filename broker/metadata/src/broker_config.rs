@@ -13,7 +13,7 @@ use crate::config_value::{
     CODECS, DURABILITIES, INT_MAX, Kind, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
     VALIDATIONS, check_size, check_value, retired, trim,
 };
-use crate::unused_config;
+use crate::{InvalidSetting, unused_config};
 
 /// When a setting can be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -342,10 +342,14 @@ pub fn without_listener(name: &str) -> Option<&str> {
 /// # Errors
 /// A message for the user that lists the settings that need a listener prefix, one in lower
 /// case, a broker id or none.
-pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), String> {
+pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), InvalidSetting> {
     let refuse = |text: &str, is_refused: fn(&str) -> bool| {
         let names: Vec<&str> = asked.iter().copied().filter(|name| is_refused(name)).collect();
-        if names.is_empty() { Ok(()) } else { Err(format!("{text}: [{}]", names.join(", "))) }
+        if names.is_empty() {
+            Ok(())
+        } else {
+            Err(InvalidSetting(format!("{text}: [{}]", names.join(", "))))
+        }
     };
     refuse("These configs can be updated only with a listener's prefix", is_per_listener)?;
     refuse("These configs need their listener's name in lower case", has_listener_in_capitals)?;
@@ -391,13 +395,16 @@ fn is_per_broker(name: &str) -> bool {
 
 /// Validates the dynamic settings of a broker or of the cluster. The error is a message for the
 /// user.
-pub fn check(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), String> {
+pub fn check(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), InvalidSetting> {
     let is_fixed = |name: &&str| {
         is_static(name) || without_listener(name) == Some("ssl.principal.mapping.rules")
     };
     let fixed: Vec<&str> = asked.iter().copied().filter(is_fixed).collect();
     if !fixed.is_empty() {
-        return Err(format!("Cannot update these configs dynamically: [{}]", fixed.join(", ")));
+        return Err(InvalidSetting(format!(
+            "Cannot update these configs dynamically: [{}]",
+            fixed.join(", ")
+        )));
     }
     check_unknown(configs, asked)?;
     for (name, value) in configs {
@@ -412,22 +419,26 @@ pub fn check(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), Strin
 
 /// Limits the number and the name length of unknown settings. An older metadata log may already
 /// exceed the limit. Unknown settings can then be deleted, but not added.
-fn check_unknown(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), String> {
+fn check_unknown(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), InvalidSetting> {
     let is_unknown = |name: &&str| !is_known(name);
     let Some(longest) = asked.iter().copied().filter(is_unknown).map(str::len).max() else {
         return Ok(());
     };
     if longest > NAME_BYTES_MAX {
-        return Err(format!("The name of a config is longer than {NAME_BYTES_MAX} bytes."));
+        return Err(InvalidSetting(format!(
+            "The name of a config is longer than {NAME_BYTES_MAX} bytes."
+        )));
     }
     match configs.keys().copied().filter(is_unknown).count() {
         ..=UNKNOWN_MAX => Ok(()),
-        _ => Err(format!("There are more than {UNKNOWN_MAX} unknown broker configs.")),
+        _ => Err(InvalidSetting(format!(
+            "There are more than {UNKNOWN_MAX} unknown broker configs."
+        ))),
     }
 }
 
 /// Validates one value. Names that are not Kafka's may have any value.
-pub fn check_one(name: &str, value: &str) -> Result<(), String> {
+pub fn check_one(name: &str, value: &str) -> Result<(), InvalidSetting> {
     let Some(kind) = kind_of(name) else { return Ok(()) };
     let number = trim(value).parse::<i64>();
     let required = match (name, number) {
@@ -440,7 +451,7 @@ pub fn check_one(name: &str, value: &str) -> Result<(), String> {
         _ => None,
     };
     match required {
-        Some(bound) => Err(format!("requirement failed: {name} must be {bound}")),
+        Some(bound) => Err(InvalidSetting(format!("requirement failed: {name} must be {bound}"))),
         None => check_value(name, kind, value),
     }
 }

@@ -6,6 +6,8 @@
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
+use crate::InvalidSetting;
+
 /// The maximum length of a setting's value in bytes. It is Kafka's limit, and lets the value fit
 /// into a string of every protocol version.
 pub const VALUE_BYTES_MAX: usize = i16::MAX as usize;
@@ -81,10 +83,8 @@ pub fn retired(name: &str, value: &str) -> Option<&'static str> {
 }
 
 /// Validates a value of the setting `name`. The error is a message for the user.
-pub fn check_value(name: &str, kind: Kind, value: &str) -> Result<(), String> {
-    let refuse = |value: &str, why: &str| {
-        Err(format!("Invalid value {value} for configuration {name}: {why}"))
-    };
+pub fn check_value(name: &str, kind: Kind, value: &str) -> Result<(), InvalidSetting> {
+    let refuse = |value: &str, why: &str| Err(InvalidSetting::value(name, value, why));
     let trimmed = trim(value);
     if let Some(advice) = retired(name, value) {
         return refuse(trimmed, advice);
@@ -92,28 +92,27 @@ pub fn check_value(name: &str, kind: Kind, value: &str) -> Result<(), String> {
     match kind {
         Kind::Int(low, high) => match trimmed.parse::<i32>() {
             Err(_) => refuse(value, "Not a number of type INT"),
-            Ok(number) => check_bounds(number.into(), low.into(), high.into())
-                .or_else(|why| refuse(&number.to_string(), &why)),
+            Ok(number) => check_bounds(name, number.into(), low.into(), high.into()),
         },
         Kind::Long(low, high) => match trimmed.parse::<i64>() {
             Err(_) => refuse(value, "Not a number of type LONG"),
-            Ok(number) => {
-                check_bounds(number, low, high).or_else(|why| refuse(&number.to_string(), &why))
-            }
+            Ok(number) => check_bounds(name, number, low, high),
         },
         Kind::GzipLevel => match trimmed.parse::<i32>() {
             Err(_) => refuse(value, "Not a number of type INT"),
             Ok(-1 | 1..=9) => Ok(()),
             Ok(level) => refuse(&level.to_string(), "Value must be between 1 and 9 or equal to -1"),
         },
-        Kind::Ratio => check_ratio(trimmed).or_else(|(value, why)| refuse(&value, why)),
+        Kind::Ratio => check_ratio(name, trimmed),
         Kind::Double => match parse_double(trimmed) {
             None => refuse(value, "Not a number of type DOUBLE"),
             Some(_) => Ok(()),
         },
         Kind::Short if trimmed.parse::<i16>().is_ok() => Ok(()),
         Kind::Short => refuse(value, "Not a number of type SHORT"),
-        Kind::AddressLimits => parse_overrides(value).map(drop).or_else(|why| refuse(value, &why)),
+        Kind::AddressLimits => {
+            parse_overrides(value).map(drop).map_err(|why| InvalidSetting::value(name, value, why))
+        }
         Kind::Text | Kind::List | Kind::Class | Kind::Password => Ok(()),
         Kind::Boolean if is_true(value) || trimmed.eq_ignore_ascii_case("false") => Ok(()),
         Kind::Boolean => refuse(value, "Expected value to be either true or false"),
@@ -131,12 +130,12 @@ pub fn check_value(name: &str, kind: Kind, value: &str) -> Result<(), String> {
 }
 
 /// Checks a value against [`VALUE_BYTES_MAX`]. The error is a message for the user.
-pub fn check_size(value: &str) -> Result<(), String> {
+pub fn check_size(value: &str) -> Result<(), InvalidSetting> {
     if value.len() > VALUE_BYTES_MAX {
-        return Err(format!(
+        return Err(InvalidSetting(format!(
             "The configuration value cannot be added because it exceeds the maximum value \
              size of {VALUE_BYTES_MAX} bytes."
-        ));
+        )));
     }
     Ok(())
 }
@@ -147,58 +146,59 @@ pub fn check_size(value: &str) -> Result<(), String> {
 /// # Errors
 /// Returns a message that quotes the invalid item. Host names are not resolved, so they are
 /// invalid.
-pub fn parse_overrides(text: &str) -> Result<HashMap<IpAddr, usize>, String> {
+pub fn parse_overrides(text: &str) -> Result<HashMap<IpAddr, usize>, InvalidSetting> {
     let expected = "expected addresses with limits, such as 127.0.0.1:200,10.0.0.7:5";
     let mut found = HashMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        let (address, most) = part.rsplit_once(':').ok_or(format!("{expected}, found {part:?}"))?;
+        let invalid = || InvalidSetting(format!("{expected}, found {part:?}"));
+        let (address, most) = part.rsplit_once(':').ok_or_else(invalid)?;
         let address = address.trim_matches(['[', ']']);
         let parsed = address.parse::<IpAddr>().ok().zip(most.parse().ok());
-        let (address, most) = parsed.ok_or(format!("{expected}, found {part:?}"))?;
+        let (address, most) = parsed.ok_or_else(invalid)?;
         found.insert(address.to_canonical(), most);
     }
     Ok(found)
 }
 
-fn check_bounds(number: i64, low: i64, high: i64) -> Result<(), String> {
+fn check_bounds(name: &str, number: i64, low: i64, high: i64) -> Result<(), InvalidSetting> {
     if number < low {
-        Err(format!("Value must be at least {low}"))
+        Err(InvalidSetting::value(name, number, format!("Value must be at least {low}")))
     } else if number > high {
-        Err(format!("Value must be no more than {high}"))
+        Err(InvalidSetting::value(name, number, format!("Value must be no more than {high}")))
     } else {
         Ok(())
     }
 }
 
-/// Checks a ratio from 0 to 1. The error holds the value as Kafka prints it, and the reason.
-fn check_ratio(text: &str) -> Result<(), (String, &'static str)> {
+/// Checks a ratio from 0 to 1.
+fn check_ratio(name: &str, text: &str) -> Result<(), InvalidSetting> {
     const NO_NUMBER: &str = "Not a number of type DOUBLE";
-    let ratio = parse_double(text).ok_or_else(|| (text.to_string(), NO_NUMBER))?;
+    let ratio = parse_double(text).ok_or_else(|| InvalidSetting::value(name, text, NO_NUMBER))?;
     if ratio < 0.0 {
-        Err((java_double(ratio), "Value must be at least 0"))
+        Err(InvalidSetting::value(name, java_double(ratio), "Value must be at least 0"))
     } else if ratio > 1.0 {
-        Err((java_double(ratio), "Value must be no more than 1"))
+        Err(InvalidSetting::value(name, java_double(ratio), "Value must be no more than 1"))
     } else if ratio.is_nan() {
         // Kafka accepts NaN, but the value would be unusable.
-        Err((text.to_string(), NO_NUMBER))
+        Err(InvalidSetting::value(name, text, NO_NUMBER))
     } else {
         Ok(())
     }
 }
 
-fn check_words(name: &str, words: &[&str], text: &str) -> Result<(), String> {
+fn check_words(name: &str, words: &[&str], text: &str) -> Result<(), InvalidSetting> {
     if text.is_empty() {
         return Ok(());
     }
     for word in text.split(',').map(trim) {
         if word.is_empty() {
-            return Err(format!("Configuration '{name}' values must not be empty."));
+            return Err(InvalidSetting(format!(
+                "Configuration '{name}' values must not be empty."
+            )));
         }
         if !words.contains(&word) {
-            let words = words.join(", ");
-            return Err(format!(
-                "Invalid value {word} for configuration {name}: String must be one of: {words}"
-            ));
+            let why = format!("String must be one of: {}", words.join(", "));
+            return Err(InvalidSetting::value(name, word, why));
         }
     }
     Ok(())

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
-use crate::broker_config;
 use crate::config_value::parse_overrides;
+use crate::{InvalidSetting, broker_config};
 
 const ASSIGNORS: &str = "group.consumer.assignors";
 const SHARE_ASSIGNORS: &str = "group.share.assignors";
@@ -110,16 +110,16 @@ fn text(set: &BTreeMap<String, String>, name: &str) -> String {
 ///
 /// # Errors
 /// Tells the user what was expected.
-pub fn check(name: &str, value: &str) -> Result<(), String> {
+pub fn check(name: &str, value: &str) -> Result<(), InvalidSetting> {
     broker_config::check_one(name, value)?;
     match name {
         ASSIGNORS => check_assignors(value),
         SHARE_ASSIGNORS if !["simple", SIMPLE_ASSIGNOR].contains(&value.trim()) => {
-            Err("the only assignor of share groups is simple".into())
+            Err(InvalidSetting("the only assignor of share groups is simple".into()))
         }
-        GROUP_PROTOCOLS if !has_item(value, "classic") => {
-            Err("the list must contain classic, which cannot be switched off".into())
-        }
+        GROUP_PROTOCOLS if !has_item(value, "classic") => Err(InvalidSetting(
+            "the list must contain classic, which cannot be switched off".into(),
+        )),
         _ => Ok(()),
     }
 }
@@ -132,10 +132,10 @@ fn has_item(list: &str, item: &str) -> bool {
 pub const CONSUMER_ASSIGNORS: [&str; 2] = ["uniform", "range"];
 
 /// Checks that the list names only built-in assignors.
-fn check_assignors(value: &str) -> Result<(), String> {
+fn check_assignors(value: &str) -> Result<(), InvalidSetting> {
     let mut names = value.split(',').map(str::trim);
     match names.find(|name| !CONSUMER_ASSIGNORS.contains(name)) {
-        Some(name) => Err(format!("{name:?} is not one of uniform, range")),
+        Some(name) => Err(InvalidSetting(format!("{name:?} is not one of uniform, range"))),
         None => Ok(()),
     }
 }

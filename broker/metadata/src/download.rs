@@ -12,6 +12,13 @@ use crate::snapshot::SnapshotId;
 /// The largest snapshot, in bytes. The metadata of 1 million partitions takes about 1/10 of this.
 const SNAPSHOT_BYTES_MAX: i64 = 1 << 30;
 
+/// The leader offers a snapshot that is too large to download.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the metadata snapshot has {bytes} bytes, more than the limit of 1 GiB")]
+pub struct SnapshotTooLarge {
+    bytes: i64,
+}
+
 /// The parts of a snapshot that have arrived.
 pub struct Download {
     id: SnapshotId,
@@ -58,7 +65,10 @@ impl Download {
     ///
     /// # Errors
     /// The snapshot is too large.
-    pub fn received(mut self, response: &FetchSnapshotResponse) -> Result<Progress, String> {
+    pub fn received(
+        mut self,
+        response: &FetchSnapshotResponse,
+    ) -> Result<Progress, SnapshotTooLarge> {
         let Some(part) = response.topics.first().and_then(|topic| topic.partitions.first()) else {
             return Ok(Progress::Failed(response.error_code));
         };
@@ -68,10 +78,7 @@ impl Download {
             return Ok(Progress::Failed(part.error_code));
         }
         if part.size > SNAPSHOT_BYTES_MAX {
-            return Err(format!(
-                "the metadata snapshot has {} bytes, more than the limit of 1 GiB",
-                part.size
-            ));
+            return Err(SnapshotTooLarge { bytes: part.size });
         }
         self.bytes.extend(&part.unaligned_records);
         Ok(if (self.bytes.len() as i64) < part.size {

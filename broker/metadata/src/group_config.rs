@@ -14,7 +14,7 @@ use crate::features::{DEAD_LETTERS_FROM, SHARE_VERSION};
 use crate::image::{Image, RESOURCE_GROUP};
 pub use crate::offset_reset::OffsetReset;
 use crate::topic_config::ConfigSources;
-use crate::{Isolation, broker_config};
+use crate::{InvalidSetting, Isolation, broker_config};
 
 /// Milliseconds without a heartbeat after which a member of a consumer group is removed.
 pub const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
@@ -97,21 +97,27 @@ pub fn configured_groups(image: &Image) -> impl Iterator<Item = &str> {
 ///
 /// # Errors
 /// Returns a message for the user that says which name or value is wrong.
-pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Result<(), String> {
+pub fn check(
+    sources: ConfigSources<'_>,
+    configs: &BTreeMap<&str, &str>,
+) -> Result<(), InvalidSetting> {
     for (name, value) in configs {
-        let setting = find(name).ok_or_else(|| format!("Unknown group config name: {name}"))?;
+        let setting = find(name)
+            .ok_or_else(|| InvalidSetting(format!("Unknown group config name: {name}")))?;
         check_size(value)?;
         check_value(name, setting.kind, value)?;
         check_bounds(sources, name, value)?;
     }
     if let Some(value) = configs.get(OFFSET_RESET).filter(|it| OffsetReset::parse(it).is_none()) {
-        return Err(format!(
+        return Err(InvalidSetting(format!(
             "Invalid value {value} for configuration {OFFSET_RESET}: expected earliest, latest, or \
              by_duration: with a duration in ISO 8601, such as by_duration:P1DT2H"
-        ));
+        )));
     }
     if configs.get(DEAD_LETTER_TOPIC).is_some_and(|name| trim(name).starts_with("__")) {
-        return Err(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
+        return Err(InvalidSetting(format!(
+            "{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"
+        )));
     }
     let millis = |name: &str| match configs.get(name) {
         Some(value) => number(value),
@@ -122,7 +128,7 @@ pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Resu
         let heartbeat = format!("{kind}.heartbeat.interval.ms");
         let sets_either = configs.contains_key(&*session) || configs.contains_key(&*heartbeat);
         if sets_either && millis(&session) <= millis(&heartbeat) {
-            return Err(format!("{session} must be greater than {heartbeat}"));
+            return Err(InvalidSetting(format!("{session} must be greater than {heartbeat}")));
         }
     }
     Ok(())
@@ -133,13 +139,17 @@ pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Resu
 ///
 /// # Errors
 /// Returns a message for the user that names the exceeded bound.
-pub fn check_bounds(sources: ConfigSources<'_>, name: &str, value: &str) -> Result<(), String> {
+pub fn check_bounds(
+    sources: ConfigSources<'_>,
+    name: &str,
+    value: &str,
+) -> Result<(), InvalidSetting> {
     match (number(value), bound(sources, name, "min"), bound(sources, name, "max")) {
         (Some(value), Some((bound, min)), _) if value < min => {
-            Err(format!("{name} must be greater than or equal to {bound}"))
+            Err(InvalidSetting(format!("{name} must be greater than or equal to {bound}")))
         }
         (Some(value), _, Some((bound, max))) if value > max => {
-            Err(format!("{name} must be less than or equal to {bound}"))
+            Err(InvalidSetting(format!("{name} must be less than or equal to {bound}")))
         }
         _ => Ok(()),
     }

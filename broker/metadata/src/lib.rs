@@ -31,6 +31,7 @@ mod delta;
 mod delta_queue;
 pub mod describe;
 pub mod download;
+mod error;
 pub mod features;
 pub mod fold;
 pub mod format;
@@ -57,12 +58,10 @@ pub mod unused_config;
 pub use bootstrap::Node;
 pub use delta::Delta;
 pub use delta_queue::DeltaQueue;
+pub use error::{InvalidSetting, MetadataError};
 pub use fold::{Fold, FoldError};
 pub use image::{BrokerImage, Endpoint, Image, PartitionImage, Position, TopicImage};
 pub use isolation::Isolation;
 pub use ringlog_wire::{TopicPartition, by_topic};
-
-/// The error code and message with which a change is rejected.
-pub type MetadataError = (ringlog_wire::ErrorCode, String);
 
 pub use ringlog_wire::names;

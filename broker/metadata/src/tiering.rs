@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use ringlog_storage::epochs::EpochCache;
 
 use crate::config_value::is_true;
-use crate::features;
 use crate::image::Image;
 use crate::internal_topics::Kind;
+use crate::{InvalidSetting, features};
 
 /// The broker setting with which a controller lets topics be tiered.
 pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
@@ -41,22 +41,26 @@ pub fn is_enabled(image: &Image, topic: &str) -> bool {
 ///
 /// # Errors
 /// A message for the user.
-pub fn check_switch(image: &Image, topic: &str, next: &BTreeMap<&str, &str>) -> Result<(), String> {
+pub fn check_switch(
+    image: &Image,
+    topic: &str,
+    next: &BTreeMap<&str, &str>,
+) -> Result<(), InvalidSetting> {
     let is_set = |name: &str| next.get(name).is_some_and(|value| is_true(value));
-    match is_set("remote.storage.enable") {
-        true if Kind::of_topic(topic).is_some() => Err(format!(
+    match (is_enabled(image, topic), is_set("remote.storage.enable")) {
+        (_, true) if Kind::of_topic(topic).is_some() => Err(InvalidSetting(format!(
             "The topic {topic} cannot use tiered storage, because a coordinator reads it from the \
              disk."
-        )),
-        false if is_enabled(image, topic) && !is_set("remote.log.delete.on.disable") => Err(
+        ))),
+        (true, false) if !is_set("remote.log.delete.on.disable") => Err(InvalidSetting(
             "It is invalid to disable remote storage without deleting remote data. If you want \
                  to keep the remote data and turn to read only, please set \
                  `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to disable \
                  remote storage and delete all remote data, please set \
                  `remote.storage.enable=false,remote.log.delete.on.disable=true`."
                 .into(),
-        ),
-        true if !is_enabled(image, topic) => {
+        )),
+        (false, true) => {
             let partitions =
                 image.topic_named(topic).into_iter().flat_map(|it| it.partitions.values());
             check_brokers(image, partitions.flat_map(|it| &it.replicas))
@@ -69,7 +73,10 @@ pub fn check_switch(image: &Image, topic: &str, next: &BTreeMap<&str, &str>) -> 
 ///
 /// # Errors
 /// A message for the user.
-pub fn check_brokers<'a>(image: &Image, ids: impl Iterator<Item = &'a i32>) -> Result<(), String> {
+pub fn check_brokers<'a>(
+    image: &Image,
+    ids: impl Iterator<Item = &'a i32>,
+) -> Result<(), InvalidSetting> {
     let has_apache_tiering = image.topic_named(REMOTE_LOG_METADATA).is_some();
     for broker in ids.filter_map(|id| image.brokers.get(id)) {
         let is_ringlog = features::has_log_ends(&broker.features);
@@ -80,10 +87,10 @@ pub fn check_brokers<'a>(image: &Image, ids: impl Iterator<Item = &'a i32>) -> R
         } else {
             continue;
         };
-        return Err(format!(
+        return Err(InvalidSetting(format!(
             "Broker {} cannot have a replica of a tiered topic: {why}.",
             broker.id
-        ));
+        )));
     }
     Ok(())
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::InvalidSetting;
 use crate::config_value::{
     CODECS, DURABILITIES, INT_MAX, Kind, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
     VALIDATIONS, check_size, check_value, is_true, list_items, trim,
@@ -163,9 +164,12 @@ pub fn find(name: &str) -> Option<&'static Setting> {
 
 /// Validates a topic's settings together with the defaults that it inherits. The error is a message
 /// for the user.
-pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Result<(), String> {
+pub fn check(
+    sources: ConfigSources<'_>,
+    configs: &BTreeMap<&str, &str>,
+) -> Result<(), InvalidSetting> {
     if let Some(name) = configs.keys().find(|name| find(name).is_none()) {
-        return Err(format!("Unknown topic config name: {name}"));
+        return Err(InvalidSetting(format!("Unknown topic config name: {name}")));
     }
     for (name, value) in configs {
         let setting = find(name).expect("looked up above");
@@ -179,7 +183,7 @@ pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Resu
 fn check_together(
     sources: ConfigSources<'_>,
     configs: &BTreeMap<&str, &str>,
-) -> Result<(), String> {
+) -> Result<(), InvalidSetting> {
     let text = |name: &str| {
         let outside = || find(name).map(|setting| sources.effective(None, setting).value);
         configs.get(name).map(|text| text.to_string()).or_else(outside)
@@ -188,23 +192,27 @@ fn check_together(
     if let (Some(low), Some(high)) = (long("min.compaction.lag.ms"), long("max.compaction.lag.ms"))
         && low > high
     {
-        return Err(format!(
+        return Err(InvalidSetting(format!(
             "conflict topic config setting min.compaction.lag.ms ({low}) > max.compaction.lag.ms \
              ({high})"
-        ));
+        )));
     }
     if !text("remote.storage.enable").is_some_and(|it| is_true(&it)) {
         return Ok(());
     }
     if !sources.statics.get(SYSTEM_ENABLE).is_some_and(|it| is_true(it)) {
-        return Err("Tiered Storage functionality is disabled in the broker. Topic cannot be \
+        return Err(InvalidSetting(
+            "Tiered Storage functionality is disabled in the broker. Topic cannot be \
                     configured with remote log storage."
-            .into());
+                .into(),
+        ));
     }
     if list_items(&text("cleanup.policy").unwrap_or_default()).iter().any(|it| it == "compact") {
-        return Err("Remote log storage only supports topics with cleanup.policy=delete or \
+        return Err(InvalidSetting(
+            "Remote log storage only supports topics with cleanup.policy=delete or \
                     cleanup.policy being an empty list."
-            .into());
+                .into(),
+        ));
     }
     let limits = ["retention.bytes", "retention.ms"].map(|name| {
         (name, long(&format!("local.{name}")).unwrap_or(AS_TOTAL), long(name).unwrap_or(-1))
@@ -214,7 +222,10 @@ fn check_together(
 
 /// Checks the limits of a tiered topic. Each has the name of a `retention.*` setting, the value of
 /// its local counterpart, and its own value.
-fn check_local_limits(limits: [(&str, i64, i64); 2], is_paused: bool) -> Result<(), String> {
+fn check_local_limits(
+    limits: [(&str, i64, i64); 2],
+    is_paused: bool,
+) -> Result<(), InvalidSetting> {
     let mut limits = limits.into_iter().filter(|(_, local, _)| *local != AS_TOTAL);
     for (name, local, total) in limits.clone().filter(|(_, _, total)| *total >= 0) {
         let why = match local {
@@ -224,14 +235,14 @@ fn check_local_limits(limits: [(&str, i64, i64); 2], is_paused: bool) -> Result<
             }
             _ => continue,
         };
-        return Err(format!("Invalid value {local} for configuration local.{name}: {why}"));
+        return Err(InvalidSetting::value(&format!("local.{name}"), local, why));
     }
     match limits.find(|(_, local, total)| is_paused && local != total) {
-        Some((name, ..)) => Err(format!(
+        Some((name, ..)) => Err(InvalidSetting(format!(
             "When `remote.log.copy.disable` is set to true, the `local.{name}` and `{name}` must \
              be set to the identical value because there will be no more logs copied to the \
              remote storage."
-        )),
+        ))),
         None => Ok(()),
     }
 }

@@ -10,7 +10,8 @@ use crate::status::SharedStatus;
 /// Counts `event`, which happened to the client at `peer`, and logs it unless `lines` is used up.
 pub fn record_login(
     event: &Event,
-    (listener, peer): (&str, IpAddr),
+    listener: &str,
+    peer: IpAddr,
     status: &SharedStatus,
     lines: &mut LogLimiter,
 ) {

@@ -258,7 +258,7 @@ mod tests {
         assert_eq!(found[&address("127.0.0.1")], 7);
         assert_eq!((found[&address("::1")], found[&address("fe80::1")]), (2, 3));
         for bad in ["127.0.0.1", "localhost:3", "127.0.0.1:-1", "127.0.0.1:x", ":5"] {
-            assert!(parse_overrides(bad).unwrap_err().contains("expected"), "{bad}");
+            assert!(parse_overrides(bad).unwrap_err().to_string().contains("expected"), "{bad}");
         }
     }
 }

@@ -88,6 +88,17 @@ impl Response {
     }
 }
 
+/// Why a peer's bytes are not the awaited response.
+#[derive(Debug, thiserror::Error)]
+enum BadResponse {
+    #[error("it sent bytes that were not asked for")]
+    Unasked,
+    #[error("it does not speak Kafka's protocol, or it expects TLS")]
+    OtherProtocol,
+    #[error("it sent something other than the response to {api}")]
+    Mismatch { api: &'static str },
+}
+
 enum State {
     Down,
     Idle,
@@ -488,7 +499,7 @@ impl Link {
         bytes: &[u8],
     ) -> Option<Response> {
         let response = self.assemble(core.now(), bytes).unwrap_or_else(|why| {
-            self.abort(core, Some(why));
+            self.abort(core, Some(why.to_string()));
             None
         })?;
         self.state = State::Idle;
@@ -503,7 +514,7 @@ impl Link {
             Session::LoggingIn(credentials, mut login) => {
                 match login.advance(response.body()) {
                     Ok(step) => self.take_step(core, credentials, login, step),
-                    Err(why) => self.abort(core, Some(why)),
+                    Err(why) => self.abort(core, Some(why.to_string())),
                 }
                 return None;
             }
@@ -513,14 +524,14 @@ impl Link {
         Some(response)
     }
 
-    fn assemble(&mut self, now: Instant, bytes: &[u8]) -> Result<Option<Response>, String> {
+    fn assemble(&mut self, now: Instant, bytes: &[u8]) -> Result<Option<Response>, BadResponse> {
         let State::Waiting { api, version, timeout, ref mut deadline } = self.state else {
-            return Err("it sent bytes that were not asked for".into());
+            return Err(BadResponse::Unasked);
         };
         *deadline = now + timeout;
         self.input.extend_from_slice(bytes);
         let size = frame::frame_size(&self.input, RESPONSE_BYTES_MAX)
-            .map_err(|_| "it does not speak Kafka's protocol, or it expects TLS")?;
+            .map_err(|_| BadResponse::OtherProtocol)?;
         let Some(size) = size.filter(|size| *size <= self.input.len()) else { return Ok(None) };
         let frame = std::mem::take(&mut self.input);
         match header::parse_response(api, version, &frame[frame::SIZE_BYTES..]) {
@@ -528,7 +539,7 @@ impl Link {
                 let body_at = size - body.len();
                 Ok(Some(Response { api, version, frame, body_at }))
             }
-            _ => Err(format!("it sent something other than the response to {}", api.name)),
+            _ => Err(BadResponse::Mismatch { api: api.name }),
         }
     }
 

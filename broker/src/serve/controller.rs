@@ -233,7 +233,7 @@ pub(super) fn load(
     further: &FurtherDirs,
 ) -> anyhow::Result<Loaded> {
     let root = &contents.root;
-    let loaded = Loaded::read(data, root).map_err(anyhow::Error::msg)?;
+    let loaded = Loaded::read(data, root)?;
     let quorum = Quorum::new(0, quorum_config(config, controller, root), loaded.stored.clone(), 0);
     if quorum.is_superseded() {
         bail!(SUPERSEDED);
@@ -272,7 +272,7 @@ pub(super) fn load(
     // A log that names its voters may have gained some that the configuration does not list.
     let has_grown = quorum.is_dynamic() && !quorum.is_only_voter();
     if config.is_single_node() || config.is_own_quorum() && !has_grown {
-        let image = loaded.final_image().map_err(anyhow::Error::msg)?;
+        let image = loaded.final_image()?;
         check_alone(config, &quorum, &image, contents, further)?;
     }
     Ok(loaded)
@@ -295,7 +295,7 @@ fn check_alone(
         );
     }
     let applicant = applicant(config, contents.root.directory, Some(contents), further);
-    admission::check(image, &applicant).map_err(anyhow::Error::msg)
+    Ok(admission::check(image, &applicant)?)
 }
 
 /// Loads the metadata log of a formatted directory, and starts the controller thread. The broker of

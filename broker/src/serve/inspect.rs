@@ -74,7 +74,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     };
     checked?;
     let answers = Answers::parse(&read(data, SURVEY_FILE)?.unwrap_or_default())
-        .map_err(|why| DataDirError::Damaged { file: SURVEY_FILE, why })?;
+        .map_err(|why| DataDirError::Damaged { file: SURVEY_FILE, why: why.to_string() })?;
     let is_takeover = takeover::is_first_start(&entries);
     let was_controller =
         config.controller.is_none() && (has_own_log || takeover::has_voted(&root, config.node_id));

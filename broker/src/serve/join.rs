@@ -11,7 +11,7 @@ use anyhow::{Context, bail};
 use ringlog_api::topology;
 use ringlog_cluster::controller::ControllerMessage;
 use ringlog_cluster::membership::handle::{Cluster, MembershipMessage};
-use ringlog_cluster::membership::{MembershipStart, MembershipThread};
+use ringlog_cluster::membership::{MembershipError, MembershipStart, MembershipThread};
 use ringlog_config::{Config, random_uuid};
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::cluster::membership::Membership;
@@ -37,7 +37,7 @@ const ENDED: &str = "the membership thread has ended";
 /// How long `ringlog check` tries to reach a controller. It waits on while metadata arrives.
 const DRY_RUN_WAIT: Duration = Duration::from_secs(5);
 
-type Reports = Receiver<Result<Arc<Image>, String>>;
+type Reports = Receiver<Result<Arc<Image>, MembershipError>>;
 
 /// The process that registers as a broker. A dry run has none.
 #[derive(Default)]
@@ -73,7 +73,7 @@ impl MembershipHandle {
         self.thread.join()?;
         self.controller.as_mut().map_or(Ok(()), Owned::join)?;
         for report in self.reports().try_iter() {
-            report.map_err(anyhow::Error::msg)?;
+            report?;
         }
         Ok(())
     }
@@ -177,7 +177,7 @@ pub(super) fn dry_run(
     loop {
         match membership.reports.recv_timeout(DRY_RUN_WAIT) {
             Ok(image) => {
-                let image = image.map_err(anyhow::Error::msg)?;
+                let image = image?;
                 return Ok(admission::warnings(&image, config.node_id, config.has_bucket()));
             }
             Err(RecvTimeoutError::Disconnected) => bail!(ENDED),
@@ -311,7 +311,7 @@ impl Joining {
             Err(TryRecvError::Empty) => return Ok(None),
             report => report.ok(),
         };
-        let image = report.context(ENDED)?.map_err(anyhow::Error::msg)?;
+        let image = report.context(ENDED)??;
         let (starting, mut it) =
             self.starting.take().zip(self.registering.take()).context(ENDED)?;
         let root = it.open_directory(&starting, &image).map_err(in_dir(&starting.config))?;

@@ -117,7 +117,8 @@ impl FurtherDirs {
             let in_dir = |why| refusal(data.root(), why);
             if let Some(bytes) = read(data, DIRECTORIES).map_err(in_dir)? {
                 let damaged = |why| anyhow!(DataDirError::Damaged { file: DIRECTORIES, why });
-                self.listed = Listed::parse(&bytes).map_err(damaged).map_err(in_dir)?;
+                self.listed =
+                    Listed::parse(&bytes).map_err(|why| in_dir(damaged(why.to_string())))?;
                 break;
             }
         }

@@ -267,7 +267,7 @@ fn recover(
     metadata: &DataDir,
 ) -> anyhow::Result<Recovered> {
     dir.deleted
-        .finish_deletions(&mut listing.found, &listing.ids, (image, metadata))
+        .finish_deletions(&mut listing.found, &listing.ids, image, metadata)
         .context("the directory of a deleted topic cannot be removed")?;
     let replayed = journals::replay(dir, &root, &listing, replicas)?;
     let Listing { found, ids } = listing;

@@ -6,8 +6,20 @@ use std::collections::BTreeMap;
 use super::Secret;
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
-const FORM: &str = "expected one login module, as in: CLASS required NAME=\"VALUE\" ... ;";
-const UNENDED: &str = "a quotation or a comment does not end";
+
+/// Why a JAAS text cannot be read. The message never quotes the text, which holds passwords.
+#[derive(Debug, thiserror::Error)]
+pub enum JaasError {
+    /// A login module is malformed.
+    #[error("expected one login module, as in: CLASS required NAME=\"VALUE\" ... ;")]
+    Module,
+    /// A section of a file is malformed.
+    #[error("expected sections, as in: KafkaServer {{ CLASS required ... ; }};")]
+    Section,
+    /// The text ends within a quotation or a comment.
+    #[error("a quotation or a comment does not end")]
+    Unended,
+}
 
 /// One login module with its options.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,24 +43,25 @@ impl LoginModule {
     /// Reads the value of the setting.
     ///
     /// # Errors
-    /// A message for the operator. It never quotes the text, which holds passwords.
-    pub fn parse(text: &str) -> Result<LoginModule, String> {
-        LoginModule::of(&tokens(text).ok_or(UNENDED)?)
+    /// The text is malformed.
+    pub fn parse(text: &str) -> Result<LoginModule, JaasError> {
+        LoginModule::of(&tokens(text).ok_or(JaasError::Unended)?)
     }
 
-    fn of(tokens: &[Token]) -> Result<LoginModule, String> {
+    fn of(tokens: &[Token]) -> Result<LoginModule, JaasError> {
         use Token::{End, Equals, Word};
         let [Word(class), Word(flag), options @ .., End] = tokens else {
-            return Err(FORM.into());
+            return Err(JaasError::Module);
         };
         if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(flag)) {
-            return Err(FORM.into());
+            return Err(JaasError::Module);
         }
         let option = |tokens: &[Token]| match tokens {
             [Word(name), Equals, Word(value)] => Some((name.clone(), value.into())),
             _ => None,
         };
-        let options = options.chunks(3).map(option).collect::<Option<_>>().ok_or(FORM)?;
+        let options =
+            options.chunks(3).map(option).collect::<Option<_>>().ok_or(JaasError::Module)?;
         Ok(LoginModule { class: class.clone(), options })
     }
 }
@@ -56,16 +69,16 @@ impl LoginModule {
 /// Reads a JAAS file, and returns the login modules of each section.
 ///
 /// # Errors
-/// A message for the operator. It never quotes the text, which holds passwords.
-pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, String> {
+/// The text is malformed.
+pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasError> {
     use Token::{Close, End, Open, Word};
-    let tokens = tokens(text).ok_or(UNENDED)?;
+    let tokens = tokens(text).ok_or(JaasError::Unended)?;
     let mut sections = BTreeMap::new();
     let mut rest = &tokens[..];
     while !rest.is_empty() {
         let end = rest.iter().position(|token| *token == Close).unwrap_or_default();
         let ([Word(name), Open, body @ ..], [Close, End, after @ ..]) = rest.split_at(end) else {
-            return Err("expected sections, as in: KafkaServer { CLASS required ... ; };".into());
+            return Err(JaasError::Section);
         };
         let modules = body.split_inclusive(|token| *token == End).map(LoginModule::of);
         sections.insert(name.clone(), modules.collect::<Result<_, _>>()?);
@@ -139,7 +152,7 @@ mod tests {
             "a.B hush;",
             "a.B required; c.D required password=hush;",
         ] {
-            assert!(!LoginModule::parse(text).unwrap_err().contains("hush"), "{text}");
+            assert!(!LoginModule::parse(text).unwrap_err().to_string().contains("hush"), "{text}");
         }
     }
 }

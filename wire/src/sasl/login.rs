@@ -16,6 +16,7 @@ use super::{Mechanism, Secret};
 use crate::api::Api;
 use crate::api::sasl_authenticate::{self, SaslAuthenticateRequest, SaslAuthenticateResponse};
 use crate::api::sasl_handshake::{self, SaslHandshakeRequest, SaslHandshakeResponse};
+use crate::codec::DecodeError;
 use crate::message::Message;
 
 /// The version of both requests of a login.
@@ -23,6 +24,42 @@ pub const VERSION: i16 = 1;
 
 /// Random bytes for one login. They must come from a cryptographically secure source.
 pub type Nonce = [u8; 24];
+
+/// A login module lacks an option that the mechanism needs.
+#[derive(Debug, thiserror::Error)]
+#[error("a login with {mechanism} needs the option {name}")]
+pub struct MissingOption {
+    mechanism: Mechanism,
+    name: &'static str,
+}
+
+/// Why a login has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("the login with {mechanism} failed: {failure}")]
+pub struct LoginError {
+    mechanism: Mechanism,
+    failure: Failure,
+}
+
+/// What is wrong with a broker's response.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Malformed(#[from] DecodeError),
+    #[error("the listener does not use SASL")]
+    NoSasl,
+    #[error("the listener offers only {}", .0.join(", "))]
+    OtherMechanisms(Vec<String>),
+    /// The broker's own reason.
+    #[error("{0}")]
+    Refused(String),
+    #[error("the broker's challenge is not valid")]
+    Challenge,
+    #[error("the broker has not proved that it knows the password")]
+    Signature,
+    #[error("the broker answered {0:.200}")]
+    Unexpected(String),
+}
 
 /// What a client logs in with.
 pub struct Credentials {
@@ -48,10 +85,13 @@ impl Credentials {
     ///
     /// # Errors
     /// The module lacks one of the two options.
-    pub fn of_module(mechanism: Mechanism, module: &LoginModule) -> Result<Credentials, String> {
-        let option = |name: &str| {
+    pub fn of_module(
+        mechanism: Mechanism,
+        module: &LoginModule,
+    ) -> Result<Credentials, MissingOption> {
+        let option = |name: &'static str| {
             let value = module.options.get(name).filter(|value| !value.expose().is_empty());
-            value.ok_or(format!("a login with {mechanism} needs the option {name}"))
+            value.ok_or(MissingOption { mechanism, name })
         };
         let is_true = |value: &Secret| value.expose().eq_ignore_ascii_case("true");
         Ok(Credentials {
@@ -149,7 +189,7 @@ impl Login {
         credentials: &Arc<Credentials>,
         nonce: Nonce,
         mut exchange: impl FnMut(&'static Api, &[u8]) -> Result<Vec<u8>, E>,
-        refused: impl Fn(String) -> E,
+        refused: impl Fn(LoginError) -> E,
     ) -> Result<(), E> {
         let (mut login, mut step) = Login::begin(credentials, nonce);
         while let Step::Call(api, body) = step {
@@ -162,20 +202,20 @@ impl Login {
     ///
     /// # Errors
     /// The broker has refused the login, or has not proved that it knows the password.
-    pub fn advance(&mut self, body: &[u8]) -> Result<Step, String> {
+    pub fn advance(&mut self, body: &[u8]) -> Result<Step, LoginError> {
         let step = match std::mem::replace(&mut self.awaited, Awaited::Success) {
             Awaited::Handshake => self.after_handshake(body),
             awaited => self.after_message(awaited, body),
         };
-        step.map_err(|why| format!("the login with {} failed: {why}", self.credentials.mechanism))
+        step.map_err(|failure| LoginError { mechanism: self.credentials.mechanism, failure })
     }
 
-    fn after_handshake(&mut self, body: &[u8]) -> Result<Step, String> {
-        let response = SaslHandshakeResponse::read(VERSION, body).map_err(|it| it.to_string())?;
+    fn after_handshake(&mut self, body: &[u8]) -> Result<Step, Failure> {
+        let response = SaslHandshakeResponse::read(VERSION, body)?;
         if !response.error_code.is_none() {
             return Err(match &response.mechanisms[..] {
-                [] => "the listener does not use SASL".into(),
-                offered => format!("the listener offers only {}", offered.join(", ")),
+                [] => Failure::NoSasl,
+                offered => Failure::OtherMechanisms(offered.to_vec()),
             });
         }
         let Credentials { user, secret, .. } = &*self.credentials;
@@ -193,28 +233,26 @@ impl Login {
         }))
     }
 
-    fn after_message(&mut self, awaited: Awaited, body: &[u8]) -> Result<Step, String> {
-        let response =
-            SaslAuthenticateResponse::read(VERSION, body).map_err(|it| it.to_string())?;
+    fn after_message(&mut self, awaited: Awaited, body: &[u8]) -> Result<Step, Failure> {
+        let response = SaslAuthenticateResponse::read(VERSION, body)?;
         if !response.error_code.is_none() {
             let reason =
                 response.error_message.as_deref().map(reason_in).filter(|it| !it.is_empty());
-            return Err(reason.unwrap_or(response.error_code.name()).into());
+            return Err(Failure::Refused(reason.unwrap_or(response.error_code.name()).into()));
         }
         let message = String::from_utf8_lossy(&response.auth_bytes);
         match awaited {
             Awaited::Challenge(hash, first) => {
-                let answer = self.answer(hash, &first, &message);
-                return answer.ok_or("the broker's challenge is not valid".into());
+                return self.answer(hash, &first, &message).ok_or(Failure::Challenge);
             }
             Awaited::Signature(expected) => {
                 let found = message.split(',').next().unwrap_or_default();
                 if !scram::are_equal(found.as_bytes(), expected.as_bytes()) {
-                    return Err("the broker has not proved that it knows the password".into());
+                    return Err(Failure::Signature);
                 }
             }
             // OAUTHBEARER refuses with a message in place of an error code.
-            _ if !message.is_empty() => return Err(format!("the broker answered {message:.200}")),
+            _ if !message.is_empty() => return Err(Failure::Unexpected(message.into())),
             _ => {}
         }
         let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
@@ -273,7 +311,7 @@ mod tests {
     }
 
     /// Gives the login a message of the server. Returns its answer, or "" if it is done.
-    fn tell(login: &mut Login, message: &str) -> Result<String, String> {
+    fn tell(login: &mut Login, message: &str) -> Result<String, LoginError> {
         let response =
             SaslAuthenticateResponse { auth_bytes: message.into(), ..Default::default() };
         Ok(match login.advance(&body(&response))? {
@@ -323,7 +361,7 @@ mod tests {
                 error_message: Some(format!("{opening}a typo with SASL mechanism SCRAM-SHA-256")),
                 ..Default::default()
             };
-            let why = example().advance(&body(&response)).err();
+            let why = example().advance(&body(&response)).err().map(|error| error.to_string());
             assert_eq!(why.as_deref(), Some("the login with SCRAM-SHA-256 failed: a typo"));
         }
     }

@@ -7,14 +7,52 @@ use std::sync::Arc;
 
 use super::SecurityProtocol;
 use crate::properties;
-use crate::sasl::jaas::LoginModule;
-use crate::sasl::login::Credentials;
+use crate::sasl::jaas::{JaasError, LoginModule};
+use crate::sasl::login::{Credentials, MissingOption};
 use crate::sasl::{Mechanism, Secret};
 
 const PROTOCOL: &str = "security.protocol";
 const MECHANISM: &str = "sasl.mechanism";
 const JAAS: &str = "sasl.jaas.config";
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+
+/// Why a client's properties cannot be used. The message never quotes a secret.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientPropertiesError {
+    /// The line with this number is malformed.
+    #[error("line {0}: {1}")]
+    Syntax(usize, properties::InvalidEscape),
+    /// The security protocol is unknown.
+    #[error(
+        "{PROTOCOL}: expected one of {}",
+        SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ")
+    )]
+    Protocol,
+    /// The SASL mechanism is missing or unknown.
+    #[error(
+        "{MECHANISM}: expected one of {}. Kerberos is not supported",
+        Mechanism::ALL.map(Mechanism::name).join(", ")
+    )]
+    Mechanism,
+    /// There is no login module.
+    #[error("{JAAS} is missing")]
+    NoModule,
+    /// The login module is malformed.
+    #[error("{JAAS}: {0}")]
+    Module(JaasError),
+    /// The login module has no user or no password.
+    #[error("{JAAS}: {0}")]
+    Credentials(MissingOption),
+    /// The token is not in a file.
+    #[error(
+        "{TOKEN_URL}: expected file:PATH. Fetch a token from your identity provider, and save it \
+         in that file"
+    )]
+    TokenUrl,
+    /// The token's file, which has this path, cannot be read.
+    #[error("{TOKEN_URL}: {0}: {1}")]
+    TokenFile(String, io::Error),
+}
 
 /// What a client's properties file says about reaching a secured listener.
 #[derive(Debug)]
@@ -30,21 +68,18 @@ impl ClientProperties {
     /// Reads a file's content. `read` is called for the file that holds an OAUTHBEARER token.
     ///
     /// # Errors
-    /// A message that names the setting, and never quotes a secret.
+    /// The file is malformed, or a setting is missing or invalid.
     pub fn parse(
         bytes: &[u8],
         read: impl Fn(&str) -> io::Result<Vec<u8>>,
-    ) -> Result<ClientProperties, String> {
+    ) -> Result<ClientProperties, ClientPropertiesError> {
         let mut settings = BTreeMap::new();
         for (line, pair) in properties::parse(bytes) {
-            let (name, value) = pair.map_err(|why| format!("line {line}: {why}"))?;
+            let (name, value) = pair.map_err(|why| ClientPropertiesError::Syntax(line, why))?;
             settings.insert(name, Secret::from(value.trim()));
         }
         let protocol = settings.get(PROTOCOL).map_or("PLAINTEXT", Secret::expose);
-        let protocol = SecurityProtocol::named(protocol).ok_or_else(|| {
-            let names = SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ");
-            format!("{PROTOCOL}: expected one of {names}")
-        })?;
+        let protocol = SecurityProtocol::named(protocol).ok_or(ClientPropertiesError::Protocol)?;
         let mut file = ClientProperties { protocol, credentials: None, settings };
         if protocol.has_sasl() {
             file.credentials = Some(Arc::new(file.read_credentials(read)?));
@@ -72,24 +107,20 @@ impl ClientProperties {
     fn read_credentials(
         &self,
         read: impl Fn(&str) -> io::Result<Vec<u8>>,
-    ) -> Result<Credentials, String> {
+    ) -> Result<Credentials, ClientPropertiesError> {
         let mechanism = self.get(MECHANISM).and_then(|name| Mechanism::named(&name));
-        let mechanism = mechanism.ok_or_else(|| {
-            let names = Mechanism::ALL.map(Mechanism::name).join(", ");
-            format!("{MECHANISM}: expected one of {names}. Kerberos is not supported")
-        })?;
+        let mechanism = mechanism.ok_or(ClientPropertiesError::Mechanism)?;
         if mechanism != Mechanism::OAuthBearer {
-            let text = self.get(JAAS).ok_or(format!("{JAAS} is missing"))?;
-            let module = LoginModule::parse(&text);
-            let credentials = module.and_then(|module| Credentials::of_module(mechanism, &module));
-            return credentials.map_err(|why| format!("{JAAS}: {why}"));
+            let text = self.get(JAAS).ok_or(ClientPropertiesError::NoModule)?;
+            let module = LoginModule::parse(&text).map_err(ClientPropertiesError::Module)?;
+            return Credentials::of_module(mechanism, &module)
+                .map_err(ClientPropertiesError::Credentials);
         }
         let url = self.get(TOKEN_URL).unwrap_or_default();
-        let path = url.strip_prefix("file://").or(url.strip_prefix("file:")).ok_or(format!(
-            "{TOKEN_URL}: expected file:PATH. Fetch a token from your identity provider, and save \
-             it in that file"
-        ))?;
-        let token = read(path).map_err(|error| format!("{TOKEN_URL}: {path}: {error}"))?;
+        let path = url.strip_prefix("file://").or(url.strip_prefix("file:"));
+        let path = path.ok_or(ClientPropertiesError::TokenUrl)?;
+        let token =
+            read(path).map_err(|error| ClientPropertiesError::TokenFile(path.into(), error))?;
         Ok(Credentials::of_token(String::from_utf8_lossy(&token).trim().into()))
     }
 }
@@ -98,7 +129,7 @@ impl ClientProperties {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<ClientProperties, String> {
+    fn parse(text: &str) -> Result<ClientProperties, ClientPropertiesError> {
         ClientProperties::parse(text.as_bytes(), |_| Err(io::ErrorKind::NotFound.into()))
     }
 
@@ -122,7 +153,7 @@ mod tests {
             ("sasl.mechanism=OAUTHBEARER", TOKEN_URL),
         ] {
             let why = parse(&format!("security.protocol=SASL_SSL\n{settings}")).unwrap_err();
-            assert!(why.contains(named), "{why}");
+            assert!(why.to_string().contains(named), "{why}");
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ringlog_metadata::MetadataError;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::add_raft_voter::{self, AddRaftVoterRequest};
 use ringlog_wire::api::alter_client_quotas::{
@@ -298,7 +299,7 @@ fn of_configs(resources: impl Iterator<Item = (i8, String, usize)>) -> Forwardab
     let resources: Vec<_> = resources.collect();
     let elements = resources.iter().map(|(.., settings)| 1 + settings).sum();
     let refuse = Box::new(|to, code, message: Option<String>| {
-        let refusal = Err((code, message.unwrap_or_default()));
+        let refusal = Err(MetadataError::new(code, message.unwrap_or_default()));
         let refused = |(kind, name, _)| ((kind, name), refusal.clone());
         config_results::reply(to, resources.into_iter().map(refused))
     });

@@ -23,8 +23,8 @@ use ringlog_net::input::INPUT_SMALL;
 use ringlog_net::session::Session;
 use ringlog_shard::{CloseReason, ConnId, Core};
 use ringlog_wire::api::{Api, api_versions};
-use ringlog_wire::frame;
 use ringlog_wire::header::{self, RequestHeader};
+use ringlog_wire::{DecodeError, frame};
 use rustc_hash::FxHashSet;
 
 use super::admission::{Admission, is_for_nodes};
@@ -50,6 +50,17 @@ pub struct Frame {
     pub bytes: Vec<u8>,
 }
 
+/// Why a request's header ends its connection.
+#[derive(Debug, thiserror::Error)]
+pub enum HeaderError {
+    #[error(transparent)]
+    Malformed(#[from] DecodeError),
+    #[error("a controller does not serve API key {0}")]
+    Key(i16),
+    #[error("a controller does not serve {api} v{version}")]
+    Version { api: &'static str, version: i16 },
+}
+
 /// A request whose header has been read.
 pub enum Parsed<'a> {
     Request(Request<'a>),
@@ -59,19 +70,20 @@ pub enum Parsed<'a> {
 
 impl Frame {
     /// Reads the header. `find` returns the API of a key, if that API is served.
-    pub fn parse(&self, find: impl Fn(i16) -> Option<&'static Api>) -> Result<Parsed<'_>, String> {
-        let prefix = header::parse_prefix(&self.bytes).map_err(|error| error.to_string())?;
-        let api = find(prefix.key);
-        let api =
-            api.ok_or_else(|| format!("a controller does not serve API key {}", prefix.key))?;
+    pub fn parse(
+        &self,
+        find: impl Fn(i16) -> Option<&'static Api>,
+    ) -> Result<Parsed<'_>, HeaderError> {
+        let prefix = header::parse_prefix(&self.bytes)?;
+        let api = find(prefix.key).ok_or(HeaderError::Key(prefix.key))?;
         if !api.serves(prefix.version) && *api == api_versions::API {
             return Ok(Parsed::Answered(api::api_versions::unsupported_version(
                 prefix.correlation_id,
             )));
         } else if !api.serves(prefix.version) {
-            return Err(format!("a controller does not serve {} v{}", api.name, prefix.version));
+            return Err(HeaderError::Version { api: api.name, version: prefix.version });
         }
-        let (header, body) = RequestHeader::parse(api, &self.bytes).map_err(|it| it.to_string())?;
+        let (header, body) = RequestHeader::parse(api, &self.bytes)?;
         Ok(Parsed::Request(Request {
             conn: self.conn,
             listener: ListenerId::default(),

@@ -16,7 +16,7 @@ use ringlog_dirs::space::DiskSpace;
 use ringlog_metadata::names::METADATA_TOPIC_ID;
 use ringlog_metadata::snapshot::{SnapshotError, SnapshotId};
 use ringlog_metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule, SnapshotSettings};
-use ringlog_metadata::{Fold, Image, Position, bootstrap, snapshot};
+use ringlog_metadata::{Fold, FoldError, Image, Position, bootstrap, snapshot};
 use ringlog_partition::datadir::{BOOTSTRAP_CHECKPOINT, METADATA_DIR, Root};
 use ringlog_shard::fs::{DataDir, Entry};
 use ringlog_storage::checkpoint::QuorumState;
@@ -43,6 +43,29 @@ pub const START_EMPTY: &str = "If a majority of the other controllers is healthy
     partitions with a single replica exist only there.";
 const DAMAGED_SUFFIX: &str = ".damaged";
 const BOOTSTRAP_ID: SnapshotId = SnapshotId { end_offset: 0, epoch: 0 };
+
+/// Why the metadata log cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// This path in the data directory cannot be read.
+    #[error("{0}: {1}")]
+    Io(String, io::Error),
+    /// The file of this name cannot be repaired safely.
+    #[error(
+        "{METADATA_DIR}/{0} is damaged. {START_EMPTY} Otherwise restore the file from a backup. \
+         Nothing was touched"
+    )]
+    Damaged(String),
+    /// The file with a new cluster's first records cannot be decoded.
+    #[error("{BOOTSTRAP_CHECKPOINT}: {0}")]
+    Bootstrap(SnapshotError),
+    /// The snapshot of this name has a record that this build cannot apply.
+    #[error("{METADATA_DIR}/{0}: {1}")]
+    Snapshot(String, FoldError),
+    /// The log has a record that this build cannot apply.
+    #[error("{METADATA_DIR}: {0}")]
+    Replay(FoldError),
+}
 
 /// What the files of the metadata log hold.
 pub struct Loaded {
@@ -77,8 +100,9 @@ pub struct Repairs {
     unflushed_bytes: u64,
 }
 
-fn read_file(data: &DataDir, name: &str) -> Result<Vec<u8>, String> {
-    data.read_file(path(name)).map_err(|error| format!("{METADATA_DIR}/{name}: {error}"))
+fn read_file(data: &DataDir, name: &str) -> Result<Vec<u8>, LoadError> {
+    data.read_file(path(name))
+        .map_err(|error| LoadError::Io(format!("{METADATA_DIR}/{name}"), error))
 }
 
 impl Loaded {
@@ -87,10 +111,10 @@ impl Loaded {
     /// # Errors
     /// A file cannot be read, has records that this build does not know, or is damaged in a way
     /// that cannot be repaired safely.
-    pub fn read(data: &DataDir, root: &Root) -> Result<Loaded, String> {
+    pub fn read(data: &DataDir, root: &Root) -> Result<Loaded, LoadError> {
         let entries = match data.list(METADATA_DIR) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            listed => listed.map_err(|error| format!("{METADATA_DIR}: {error}"))?,
+            listed => listed.map_err(|error| LoadError::Io(METADATA_DIR.into(), error))?,
         };
         let mut loaded = Loaded {
             stored: Stored {
@@ -119,10 +143,7 @@ impl Loaded {
         if let Some(name) = repairs.damaged.iter().find(|name| !is_covered(name))
             && stored.flushed.is_none()
         {
-            return Err(format!(
-                "{METADATA_DIR}/{name} is damaged. {START_EMPTY} Otherwise restore the file from a \
-                 backup. Nothing was touched"
-            ));
+            return Err(LoadError::Damaged(name.clone()));
         }
         repairs.flushed = stored.flushed;
         repairs.last = Some(stored.log.last());
@@ -135,16 +156,16 @@ impl Loaded {
     ///
     /// # Errors
     /// The log has a record that this build cannot apply.
-    pub fn final_image(&self) -> Result<Image, String> {
+    pub fn final_image(&self) -> Result<Image, LoadError> {
         let mut fold = Fold::new(self.image.clone());
         let mut entries = self.stored.log.entries_from(0);
         let applied = entries.try_for_each(|entry| fold.apply_batches(&entry.bytes));
-        applied.map_err(|error| format!("{METADATA_DIR}: {error}"))?;
+        applied.map_err(LoadError::Replay)?;
         Ok(fold.published().clone())
     }
 
     /// Takes a new cluster's first records from the file that `kafka-storage format` writes.
-    fn read_bootstrap(&mut self, data: &DataDir) -> Result<(), String> {
+    fn read_bootstrap(&mut self, data: &DataDir) -> Result<(), LoadError> {
         match data.read_file(BOOTSTRAP_CHECKPOINT) {
             Ok(bytes) => {
                 self.stored.is_preformatted = true;
@@ -152,12 +173,12 @@ impl Loaded {
                     Ok(image) => self.take_initial(&image),
                     // The file matters only as long as the log is empty.
                     Err(_) if self.stored.election.is_some() => {}
-                    Err(error) => return Err(format!("{BOOTSTRAP_CHECKPOINT}: {error}")),
+                    Err(error) => return Err(LoadError::Bootstrap(error)),
                 }
                 Ok(())
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(format!("{BOOTSTRAP_CHECKPOINT}: {error}")),
+            Err(error) => Err(LoadError::Io(BOOTSTRAP_CHECKPOINT.into(), error)),
         }
     }
 
@@ -167,7 +188,7 @@ impl Loaded {
         }
     }
 
-    fn read_snapshots(&mut self, data: &DataDir) -> Result<(), String> {
+    fn read_snapshots(&mut self, data: &DataDir) -> Result<(), LoadError> {
         let file = |entry: &Entry| {
             let id = SnapshotId::parse(&entry.name)?;
             Some(SnapshotFile { id, bytes: entry.bytes, written_ms: entry.modified_ms })
@@ -189,7 +210,7 @@ impl Loaded {
                     break;
                 }
                 Err(SnapshotError::Records(error)) => {
-                    return Err(format!("{METADATA_DIR}/{}: {error}", id.file_name()));
+                    return Err(LoadError::Snapshot(id.file_name(), error));
                 }
                 Err(_) => self.repairs.damaged.extend(files.pop().map(|_| id.file_name())),
             }
@@ -198,7 +219,7 @@ impl Loaded {
         Ok(())
     }
 
-    fn read_segments(&mut self, data: &DataDir) -> Result<(), String> {
+    fn read_segments(&mut self, data: &DataDir) -> Result<(), LoadError> {
         let segment = |it: &Entry| {
             let base_offset = it.name.strip_suffix(".log")?.parse().ok()?;
             Some(Segment { base_offset, size: it.bytes })

@@ -163,7 +163,7 @@ impl Logins {
         };
         let Step { reply, closes, event } = login.advance(&mut context, frame);
         if let Some(event) = &event {
-            record_login(event, (&login.settings().listener, *peer), &self.status, lines);
+            record_login(event, &login.settings().listener, *peer, &self.status, lines);
         }
         match event {
             _ if closes => {
@@ -192,7 +192,7 @@ impl Logins {
         }
         for (conn, (login, peer)) in &mut self.of {
             if let Some(event) = login.check_time(core.steady_ms()) {
-                record_login(&event, (&login.settings().listener, *peer), &self.status, lines);
+                record_login(&event, &login.settings().listener, *peer, &self.status, lines);
                 core.abort(*conn);
             }
         }

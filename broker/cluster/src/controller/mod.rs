@@ -31,6 +31,7 @@ mod probes;
 mod requests;
 mod store;
 
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -168,7 +169,7 @@ impl ControllerThread {
         self
     }
 
-    fn fail(&mut self, core: &mut ControllerCore, why: String) {
+    fn fail(&mut self, core: &mut ControllerCore, why: impl Display) {
         if self.failure.is_none() {
             let text = format!(
                 "This node's controller has stopped: {why}. Repair the cause, and restart the node."
@@ -479,7 +480,7 @@ impl Service for ControllerThread {
         let leader = self.peers.leader_at(conn, &self.node.quorum);
         self.probes.note_end(core.steady_ms(), conn, leader, why);
         self.probes.closed(core.steady_ms(), &mut self.node, conn, is_refused);
-        self.peers.closed(core, &mut self.node.quorum, conn, (why, is_refused));
+        self.peers.closed(core, &mut self.node.quorum, conn, why, is_refused);
         self.probes.suspect(&self.node, self.requests.closed(conn), Suspicion::Disconnected);
     }
 

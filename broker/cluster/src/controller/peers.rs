@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ringlog_controller::decisions::{ControllerNode, OwnRequest};
-use ringlog_controller::quorum::{HostPort, LogRequest, PeerRequest, Quorum};
+use ringlog_controller::quorum::{FollowerError, HostPort, LogRequest, PeerRequest, Quorum};
 use ringlog_metrics::quorum::LinkTraffic;
 use ringlog_net::link::{Destination, Link};
 use ringlog_net::resolver::Resolver;
@@ -182,7 +182,7 @@ impl Peers {
         quorum: &mut Quorum,
         conn: ConnId,
         bytes: &[u8],
-    ) -> Result<(), String> {
+    ) -> Result<(), FollowerError> {
         if self.fetches.owns(conn) {
             return self.fetched(core, quorum, bytes).unwrap_or(Ok(()));
         }
@@ -216,7 +216,7 @@ impl Peers {
         core: &mut ControllerCore,
         quorum: &mut Quorum,
         bytes: &[u8],
-    ) -> Option<Result<(), String>> {
+    ) -> Option<Result<(), FollowerError>> {
         let response = self.fetches.received(core, bytes)?;
         let now_ms = core.steady_ms();
         if *response.api == fetch_snapshot::API {
@@ -277,7 +277,8 @@ impl Peers {
         core: &mut ControllerCore,
         quorum: &mut Quorum,
         conn: ConnId,
-        (why, is_refused): (CloseReason, bool),
+        why: CloseReason,
+        is_refused: bool,
     ) {
         if self.fetches.owns(conn) && self.fetches.closed(core.now(), why).is_some() {
             quorum.fetch_failed(core.steady_ms(), is_refused);

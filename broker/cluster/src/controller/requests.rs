@@ -7,7 +7,7 @@ use ringlog_api::controller::{Answer, Call};
 use ringlog_api::guard::{Audit, Policy};
 use ringlog_api::right::{Right, Screened};
 use ringlog_api::table::{ControllerHandler, Forwarding, ListenerKind, Row};
-use ringlog_api::{Outcome, ReplyTo, Request, forward, table};
+use ringlog_api::{BadRequest, Outcome, ReplyTo, Request, forward, table};
 use ringlog_config::random_uuid;
 use ringlog_controller::decisions::ControllerNode;
 use ringlog_metadata::access::{Authorizer, Principal};
@@ -22,7 +22,7 @@ use ringlog_wire::{ErrorCode, frame};
 use rustc_hash::FxHashMap;
 
 use super::ControllerCore;
-use super::inbound::{Frame, Inbound, Parsed};
+use super::inbound::{Frame, HeaderError, Inbound, Parsed};
 use super::probes::{Probes, Suspicion};
 
 /// The longest time that a fetch of the metadata log is held, in milliseconds.
@@ -30,6 +30,22 @@ const FETCH_WAIT_MS_MAX: i64 = 30_000;
 
 /// The largest Fetch request. A real one names a single partition, and is kept while it waits.
 const FETCH_BYTES_MAX: usize = 4096;
+
+/// Why a request ends its connection.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error(transparent)]
+    Header(#[from] HeaderError),
+    #[error(transparent)]
+    Body(#[from] BadRequest),
+    #[error("a Fetch request has more than {FETCH_BYTES_MAX} bytes")]
+    FetchTooLong,
+    #[error("the controller has not loaded the ACLs yet, and {0:?} is not in its super.users")]
+    AclsNotLoaded(String),
+    /// The check of the rights has closed the connection for this reason.
+    #[error("{0}")]
+    Denied(String),
+}
 
 /// What a request in progress waits for.
 enum Waiting {
@@ -107,7 +123,8 @@ impl Requests {
             }
         }
         for frame in self.inbound.take_frames(core) {
-            let waiting = frame.parse(|key| row_of(key).map(|row| row.api)).and_then(|parsed| {
+            let parsed = frame.parse(|key| row_of(key).map(|row| row.api));
+            let waiting = parsed.map_err(RequestError::from).and_then(|parsed| {
                 let request = match parsed {
                     Parsed::Request(request) => request,
                     Parsed::Answered(response) => return Ok(Waiting::Ready(response)),
@@ -134,9 +151,7 @@ impl Requests {
                     Answer::WhenCommitted(response) => {
                         Waiting::Commit(node.quorum.log().last(), response)
                     }
-                    Answer::NotActive => Waiting::Ready(
-                        forward::not_controller(&request).map_err(|why| why.to_string())?,
-                    ),
+                    Answer::NotActive => Waiting::Ready(forward::not_controller(&request)?),
                     Answer::Fetch(fetch) => {
                         let until_ms = now_ms + i64::from(fetch.max_wait_ms).min(FETCH_WAIT_MS_MAX);
                         Waiting::Fetch(request.reply_to(), fetch, until_ms)
@@ -214,11 +229,11 @@ impl Requests {
 }
 
 /// Like [`run`], but only as far as the client's rights go.
-fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
+fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, RequestError> {
     let row = row_of(request.api.key).expect("the request's header was checked");
     if row.forwarding != Forwarding::Never && call.policy.authorizer.is_some() {
         // The check of the rights decodes such a request.
-        row.limit.check(request).map_err(|why| why.to_string())?;
+        row.limit.check(request)?;
     }
     let right = row.controller_right;
     let is_ordinary = |it: &Arc<Authorizer>| !it.is_super_user(request.principal);
@@ -227,10 +242,7 @@ fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, 
         && call.policy.authorizer.is_some_and(is_ordinary)
     {
         // A closed connection makes the peer try again, which an error code would not.
-        return Err(format!(
-            "the controller has not loaded the ACLs yet, and {:?} is not in its super.users",
-            request.principal.to_string()
-        ));
+        return Err(RequestError::AclsNotLoaded(request.principal.to_string()));
     }
     // The handler resolves topic ids in the metadata that is not committed yet.
     let image = call.node.active().map_or(call.node.image(), |active| active.image());
@@ -244,23 +256,23 @@ fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, 
             })
         }
         Err(Outcome::Reply(refusal)) => Ok(Answer::Now(refusal.bytes)),
-        Err(Outcome::Close(why)) => Err(why),
+        Err(Outcome::Close(why)) => Err(RequestError::Denied(why)),
         Err(_) => unreachable!("a refusal is a reply or closes the connection"),
     }
 }
 
-/// Runs one request. The error says why its connection has to be closed.
-fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
-    let malformed = |error| format!("malformed {} request: {error}", request.api.name);
+/// Runs one request.
+fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, RequestError> {
+    let malformed = |error| BadRequest::Malformed { api: request.api.name, error };
     let row = row_of(request.api.key).expect("the request's header was checked");
-    row.limit.check(request).map_err(|why| why.to_string())?;
+    row.limit.check(request)?;
     if row.forwarding != Forwarding::Never {
-        forward::check_size(request).map_err(|why| why.to_string())?;
+        forward::check_size(request)?;
     } else if *request.api == fetch::API && request.body.len() > FETCH_BYTES_MAX {
-        return Err(format!("a Fetch request has more than {FETCH_BYTES_MAX} bytes"));
+        return Err(RequestError::FetchTooLong);
     }
     match row.controller.expect("a controller serves this row") {
-        ControllerHandler::Plain(handle) => handle(call, request).map_err(malformed),
+        ControllerHandler::Plain(handle) => Ok(handle(call, request).map_err(malformed)?),
         ControllerHandler::Envelope => {
             let envelope =
                 EnvelopeRequest::read(request.version, request.body).map_err(malformed)?;

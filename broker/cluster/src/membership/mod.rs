@@ -20,11 +20,12 @@ use std::time::{Duration, Instant};
 use ringlog_api::outcome::Failure;
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_metadata::cluster::admission;
-use ringlog_metadata::cluster::admission::Applicant;
+use ringlog_metadata::cluster::admission::{Applicant, NotAdmitted};
 use ringlog_metadata::cluster::balance::{self, Collector, Disks};
 use ringlog_metadata::cluster::directories::{Directories, is_cordoned};
 use ringlog_metadata::cluster::fitness::Fitness;
-use ringlog_metadata::cluster::membership::{Membership, Phase, Request};
+use ringlog_metadata::cluster::membership::{Membership, Phase, RegistrationError, Request};
+use ringlog_metadata::cluster::observer::ObserverError;
 use ringlog_metadata::cluster::survey::Answers;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Delta, DeltaQueue, Image, TopicPartition};
@@ -51,6 +52,26 @@ use crate::membership::handle::{Cluster, MembershipCore, MembershipMessage, Noti
 /// How long a shutdown waits for the controller. If heartbeats do not get through, the broker is
 /// fenced by then.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Why the broker has to stop.
+#[derive(Debug, thiserror::Error)]
+pub enum MembershipError {
+    /// It cannot follow the metadata log.
+    #[error(transparent)]
+    Observer(#[from] ObserverError),
+    /// The metadata shows that it must not join.
+    #[error(transparent)]
+    Admission(#[from] NotAdmitted),
+    /// It cannot get or keep its registration.
+    #[error(transparent)]
+    Registration(#[from] RegistrationError),
+    /// This node's controller has failed, and reports this problem in the node's status.
+    #[error("{0}")]
+    OwnController(String),
+    /// A shard has sent [`MembershipMessage::Fail`] with this reason.
+    #[error("{0}")]
+    Shard(String),
+}
 
 /// What the membership thread is started with.
 #[derive(Clone)]
@@ -84,7 +105,7 @@ pub struct MembershipStart {
     /// Whether the broker has `--remote-storage`.
     pub has_bucket: bool,
     /// Gets the image by which the logs are to be opened, and why the broker has to stop.
-    pub reports: Sender<Result<Arc<Image>, String>>,
+    pub reports: Sender<Result<Arc<Image>, MembershipError>>,
 }
 
 /// The running shards.
@@ -162,7 +183,7 @@ pub struct MembershipThread {
     early: Vec<MembershipMessage>,
     next_tick: Option<Instant>,
     stop_at: Option<Instant>,
-    failure: Option<String>,
+    failure: Option<MembershipError>,
 }
 
 impl MembershipThread {
@@ -172,9 +193,8 @@ impl MembershipThread {
         let controllers = start.cluster.settings.controllers.clone();
         let cluster_id = start.cluster_id.as_deref();
         let status = Arc::clone(&start.status);
-        let identity = (node_id, directory);
         let mut quorum =
-            Quorum::new(controllers, cluster_id, identity, start.is_controller, status);
+            Quorum::new(controllers, cluster_id, node_id, directory, start.is_controller, status);
         quorum.own = start.cluster.resolver.own_controller().map(|own| own.address.clone());
         MembershipThread {
             quorum,
@@ -207,7 +227,11 @@ impl MembershipThread {
         self.deltas.as_ref().map_or(self.image.applied.offset, DeltaQueue::applied_offset)
     }
 
-    fn metadata_received(&mut self, core: &mut MembershipCore, bytes: &[u8]) -> Result<(), String> {
+    fn metadata_received(
+        &mut self,
+        core: &mut MembershipCore,
+        bytes: &[u8],
+    ) -> Result<(), MembershipError> {
         let delta = self.quorum.received(core, bytes)?;
         let active = self.quorum.reached.clone();
         for link in self.links() {
@@ -234,7 +258,7 @@ impl MembershipThread {
     }
 
     /// Decides whether the broker may register, as soon as it has the current metadata.
-    fn check_admission(&mut self) -> Result<(), String> {
+    fn check_admission(&mut self) -> Result<(), MembershipError> {
         let Some(applicant) = self.start.applicant.take_if(|_| self.quorum.is_caught_up()) else {
             return Ok(());
         };
@@ -249,7 +273,7 @@ impl MembershipThread {
         &mut self,
         core: &mut MembershipCore,
         bytes: &[u8],
-    ) -> Result<(), String> {
+    ) -> Result<(), MembershipError> {
         let Some(response) = self.heartbeats.received(core, bytes) else { return Ok(()) };
         if *response.api == broker_heartbeat::API {
             if let Some(response) = self.heartbeats.decode(core, &response) {
@@ -402,14 +426,14 @@ impl MembershipThread {
 
     /// Fails if the broker is still starting, and no controller will ever unfence it. Also fails if
     /// the metadata log of this node's controller has diverged.
-    fn check_own_controller(&self) -> Result<(), String> {
+    fn check_own_controller(&self) -> Result<(), MembershipError> {
         let is_starting = self.shards.as_ref().is_none_or(|shards| shards.on_ready.is_some());
         let status = self.start.status.lock();
         let diverged = status.controller.as_ref().filter(|it| it.has_diverged);
         let failure = diverged.and_then(|it| it.problem.as_deref());
         failure
             .or(status.final_failure().filter(|_| is_starting))
-            .map_or(Ok(()), |why| Err(why.to_string()))
+            .map_or(Ok(()), |why| Err(MembershipError::OwnController(why.to_string())))
     }
 
     /// Whether the broker is to stop now.
@@ -547,7 +571,9 @@ impl Service for MembershipThread {
                 self.forwarding.push(core.now(), &shards.remote, request, is_remote)
             }
             (MembershipMessage::SurveySaved(result), _) => self.surveyor.saved(result),
-            (MembershipMessage::Fail(why), _) => _ = self.failure.get_or_insert(why),
+            (MembershipMessage::Fail(why), _) => {
+                self.failure.get_or_insert(MembershipError::Shard(why));
+            }
             (MembershipMessage::Stop, _) => self.shut_down(core.now()),
         }
     }
@@ -558,7 +584,7 @@ impl Service for MembershipThread {
         let now = core.now();
         if self.failure.is_none() {
             let admitted = self.check_own_controller().and_then(|()| self.check_admission());
-            self.failure = admitted.and_then(|()| self.membership.observe(&self.image)).err();
+            self.failure = admitted.and_then(|()| Ok(self.membership.observe(&self.image)?)).err();
         }
         if self.failure.is_some() || self.is_over(now) {
             // Shards that are being started have to be stopped too.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_metadata::Delta;
-use ringlog_metadata::cluster::observer::{Observed, Observer};
+use ringlog_metadata::cluster::observer::{Observed, Observer, ObserverError};
 use ringlog_metrics::status::{ControllerOutage, SharedStatus};
 use ringlog_net::link::{Destination, Link, Response, backoff};
 use ringlog_net::resolver::Resolver;
@@ -37,8 +37,9 @@ pub struct Quorum {
     pub link: Link,
     /// The controllers given with `--join`, plus any others that were later found to be the leader.
     controllers: Vec<Address>,
-    /// This broker's node id and directory id.
-    identity: (i32, Uuid),
+    node_id: i32,
+    /// The id of the directory that has the broker's metadata.
+    directory: Uuid,
     /// Whether this node is a controller too, or has been one.
     is_controller: bool,
     /// The address of that controller, if it runs in this process.
@@ -58,7 +59,7 @@ pub struct Quorum {
     status: Arc<SharedStatus>,
 }
 
-fn observer(cluster_id: &str, (node_id, directory): (i32, Uuid), is_controller: bool) -> Observer {
+fn observer(cluster_id: &str, node_id: i32, directory: Uuid, is_controller: bool) -> Observer {
     let observer = Observer::new(cluster_id, node_id, directory);
     if is_controller { observer.beside_controller() } else { observer }
 }
@@ -68,18 +69,20 @@ impl Quorum {
     pub fn new(
         controllers: Vec<Address>,
         cluster_id: Option<&str>,
-        identity: (i32, Uuid),
+        node_id: i32,
+        directory: Uuid,
         is_controller: bool,
         status: Arc<SharedStatus>,
     ) -> Quorum {
         Quorum {
-            link: Link::to_controller("metadata", identity.0),
+            link: Link::to_controller("metadata", node_id),
             controllers,
-            identity,
+            node_id,
+            directory,
             is_controller,
             own: None,
             silent: None,
-            observer: cluster_id.map(|id| observer(id, identity, is_controller)),
+            observer: cluster_id.map(|id| observer(id, node_id, directory, is_controller)),
             active: None,
             reached: None,
             misses: 0,
@@ -182,7 +185,7 @@ impl Quorum {
         &mut self,
         core: &mut MembershipCore,
         bytes: &[u8],
-    ) -> Result<Option<Delta>, String> {
+    ) -> Result<Option<Delta>, ObserverError> {
         let Some(response) = self.link.received(core, bytes) else { return Ok(None) };
         match self.observe(core, &response).transpose()? {
             Some(Observed::Leader(delta)) => {
@@ -220,7 +223,7 @@ impl Quorum {
         &mut self,
         core: &mut MembershipCore,
         response: &Response,
-    ) -> Option<Result<Observed, String>> {
+    ) -> Option<Result<Observed, ObserverError>> {
         Some(match &mut self.observer {
             Some(it) if response.api.key == fetch::API.key => {
                 it.fetched(&self.link.decode(core, response)?)
@@ -232,8 +235,12 @@ impl Quorum {
             None => {
                 let cluster: DescribeClusterResponse = self.link.decode(core, response)?;
                 if cluster.error_code.is_none() {
-                    self.observer =
-                        Some(observer(&cluster.cluster_id, self.identity, self.is_controller));
+                    self.observer = Some(observer(
+                        &cluster.cluster_id,
+                        self.node_id,
+                        self.directory,
+                        self.is_controller,
+                    ));
                 } else {
                     let why = "it does not report the cluster id; below metadata.version 3.7, give \
                         --cluster-id";

@@ -61,7 +61,9 @@ impl Controller {
         }
         let result = |result: Result<(), MetadataError>| match result {
             Ok(()) => AclCreationResult::default(),
-            Err((error_code, text)) => AclCreationResult { error_code, error_message: Some(text) },
+            Err(error) => {
+                AclCreationResult { error_code: error.code, error_message: Some(error.message) }
+            }
         };
         let results = results.into_iter().map(result).collect();
         CreateAclsResponse { throttle_time_ms: 0, results }
@@ -122,13 +124,13 @@ fn check_host(host: &str, version: i16) -> Result<(), MetadataError> {
     let Some((address, bits)) = host.split_once('/') else { return Ok(()) };
     if version < ACL_RANGES_FROM {
         let why = "A range of addresses in an ACL needs metadata.version 4.4-IV1 or newer.";
-        return Err((ErrorCode::UnsupportedVersion, why.into()));
+        return Err(MetadataError::new(ErrorCode::UnsupportedVersion, why));
     }
     match (address.parse(), bits.parse::<u32>()) {
         (Ok(IpAddr::V4(_)), Ok(..=32)) | (Ok(IpAddr::V6(_)), Ok(..=128)) => Ok(()),
         _ => {
             let why = "The host is not a valid range of addresses, such as 10.0.0.0/8.";
-            Err((ErrorCode::InvalidRequest, why.into()))
+            Err(MetadataError::new(ErrorCode::InvalidRequest, why))
         }
     }
 }
@@ -163,11 +165,15 @@ fn checked(creation: &AclCreation) -> Result<Acl, MetadataError> {
         _ if !acl.principal.contains(':') => "The principal must have a type, as in User:alice.",
         _ => return Ok(acl),
     };
-    Err((ErrorCode::InvalidRequest, problem.into()))
+    Err(MetadataError::new(ErrorCode::InvalidRequest, problem))
 }
 
-fn refused((error_code, text): MetadataError) -> DeleteAclsFilterResult {
-    DeleteAclsFilterResult { error_code, error_message: Some(text), matching_acls: Vec::new() }
+fn refused(error: MetadataError) -> DeleteAclsFilterResult {
+    DeleteAclsFilterResult {
+        error_code: error.code,
+        error_message: Some(error.message),
+        matching_acls: Vec::new(),
+    }
 }
 
 /// The memory that the result of [`deleted`] takes.

@@ -7,6 +7,7 @@
 //! Client metrics resources are rejected, because client telemetry is not served.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::fmt::Display;
 
 use ringlog_metadata::cluster::balance;
 use ringlog_metadata::cluster::directories::CORDONED;
@@ -14,8 +15,8 @@ use ringlog_metadata::config_value::{list_items, retired, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_metadata::{
-    Image, MetadataError, TopicImage, broker_config, features, group_config, names, tiering,
-    topic_config,
+    Image, InvalidSetting, MetadataError, TopicImage, broker_config, features, group_config, names,
+    tiering, topic_config,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord};
@@ -68,8 +69,8 @@ pub type Change = (String, Op, Option<String>);
 pub struct ResourceChange {
     /// The resource type.
     pub kind: i8,
-    /// The resource's name in the metadata log, or an error message if it names another broker.
-    pub name: Result<String, String>,
+    /// The resource's name in the metadata log, or an error if it names another broker.
+    pub name: Result<String, InvalidSetting>,
     /// The changes.
     pub changes: Vec<Change>,
 }
@@ -87,8 +88,8 @@ pub struct ConfigChanges {
 
 type Configs = BTreeMap<String, String>;
 
-fn refuse<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, MetadataError> {
-    Err((code, text.into()))
+fn refuse<T>(code: ErrorCode, text: impl Display) -> Result<T, MetadataError> {
+    Err(MetadataError::new(code, text))
 }
 
 impl Controller {
@@ -130,7 +131,7 @@ impl Controller {
         check_form(resource)?;
         let name = match &resource.name {
             Ok(name) => name,
-            Err(why) => return refuse(ErrorCode::InvalidRequest, why.clone()),
+            Err(why) => return refuse(ErrorCode::InvalidRequest, why),
         };
         let existing = self.image().configs_of(resource.kind, name);
         let existing = existing.map(|configs| (**configs).clone()).unwrap_or_default();
@@ -176,10 +177,10 @@ impl Controller {
             return refuse(ErrorCode::InvalidRequest, "Default topic resources are not allowed.");
         }
         names::check_topic_name(name)
-            .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
+            .map_err(|error| MetadataError::new(ErrorCode::InvalidTopicException, error))?;
         topic_config::check(self.config_sources(), &borrowed(next))
             .and_then(|()| tiering::check_switch(self.image(), name, &borrowed(next)))
-            .map_err(|text| (ErrorCode::InvalidConfig, text))?;
+            .map_err(|error| MetadataError::new(ErrorCode::InvalidConfig, error))?;
         if !self.image().topic_ids.contains_key(name) {
             let text = format!("The topic '{name}' does not exist.");
             return refuse(ErrorCode::UnknownTopicOrPartition, text);
@@ -192,12 +193,12 @@ impl Controller {
             return refuse(ErrorCode::InvalidRequest, "Default group resources are not allowed.");
         }
         group_config::check(self.config_sources(), &borrowed(next))
-            .map_err(|text| (ErrorCode::InvalidConfig, text))
+            .map_err(|error| MetadataError::new(ErrorCode::InvalidConfig, error))
     }
 
     /// Checks the broker settings whose validity depends on other settings. A `broker` of `""`
     /// means the default for all brokers.
-    fn check_broker_together(&self, broker: &str, next: &Configs) -> Result<(), String> {
+    fn check_broker_together(&self, broker: &str, next: &Configs) -> Result<(), InvalidSetting> {
         let sources = self.config_sources();
         for (name, value) in next.iter().filter(|(name, _)| broker_config::find(name).is_some()) {
             group_config::check_bounds(sources, name, value)?;
@@ -225,14 +226,16 @@ impl Controller {
             let kept = number(local);
             let limit = number(total);
             if limit >= 0 && (kept == -1 || kept > limit) {
-                return Err(format!("{local} ({kept}) must not exceed {total} ({limit})."));
+                return Err(InvalidSetting(format!(
+                    "{local} ({kept}) must not exceed {total} ({limit})."
+                )));
             }
         }
         // No client could connect to undo this change.
         let limit = "max.connections.per.ip";
         let overrides = "max.connections.per.ip.overrides";
         if value(limit).parse() == Ok(0) && value(overrides).is_empty() {
-            return Err(format!("{limit} can be 0 only while {overrides} is set."));
+            return Err(InvalidSetting(format!("{limit} can be 0 only while {overrides} is set.")));
         }
         Ok(())
     }
@@ -254,7 +257,7 @@ impl Controller {
             .and_then(|()| {
                 refuse_inert(if name.parse() == Ok(self.node.id) { &asked } else { &[] })
             })
-            .map_err(|text| (ErrorCode::InvalidRequest, text))?;
+            .map_err(|error| MetadataError::new(ErrorCode::InvalidRequest, error))?;
         check_cordon_support(self.image(), resource)?;
         if let Some(job) = next.get(balance::PLAN).filter(|_| asked.contains(&balance::PLAN)) {
             self.check_job(job)?;
@@ -367,7 +370,7 @@ pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Metadata
         return Ok(());
     }
     check_form(resource)?;
-    let invalid = |text| (ErrorCode::InvalidRequest, text);
+    let invalid = |error| MetadataError::new(ErrorCode::InvalidRequest, error);
     let name = resource.name.clone().map_err(invalid)?;
     let values = apply_changes(resource, Configs::new(), &Configs::new())?;
     let asked: Vec<&str> = values.keys().map(String::as_str).collect();
@@ -378,7 +381,7 @@ pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Metadata
 
 /// Refuses the security settings that a running Ringlog node would ignore. Storing them would let
 /// an operator believe that a password or a mechanism is gone, or that the bucket is encrypted.
-fn refuse_inert(asked: &[&str]) -> Result<(), String> {
+fn refuse_inert(asked: &[&str]) -> Result<(), InvalidSetting> {
     let is_ignored = |name: &&str| {
         broker_config::is_for_sasl(name) || tiering::is_for_encryption(tiering::PLUGIN_PREFIX, name)
     };
@@ -386,11 +389,11 @@ fn refuse_inert(asked: &[&str]) -> Result<(), String> {
     if names.is_empty() {
         return Ok(());
     }
-    Err(format!(
+    Err(InvalidSetting(format!(
         "Cannot update these configs dynamically: [{}]. Change them in the node's configuration, \
          and restart it.",
         names.join(", ")
-    ))
+    )))
 }
 
 /// A result for each resource: INVALID_REQUEST if the request names it more than once.

@@ -187,7 +187,7 @@ impl Controller {
             ),
             (Some(_), _) => return Ok(()),
         };
-        Err((ErrorCode::InvalidRequest, text))
+        Err(MetadataError::new(ErrorCode::InvalidRequest, text))
     }
 
     /// Changes one of the [`balance::STATE`] settings, unless it has that value.
@@ -371,7 +371,9 @@ impl Controller {
         for Move { topic, index, to, .. } in round.moves.iter().filter(is_current).take(MOVES_MAX) {
             let asked =
                 ReassignablePartition { partition_index: *index, replicas: Some(to.clone()) };
-            if let Err((_, why)) = self.plan_move(topic, &asked, true, &mut batch) {
+            if let Err(MetadataError { message: why, .. }) =
+                self.plan_move(topic, &asked, true, &mut batch)
+            {
                 refusal =
                     Some(Obstacle::Refused(format!("{topic}-{index} cannot be moved. {why}")));
             }
@@ -451,7 +453,8 @@ impl Controller {
 
     fn complete(&mut self, now_ms: i64, task: Task, out: &mut Batches) -> Result<(), Obstacle> {
         if let Task::Balance { min_isr: count @ 1.., .. } = task {
-            self.set_min_isr(now_ms, count, out).map_err(|(_, why)| Obstacle::Refused(why))?;
+            self.set_min_isr(now_ms, count, out)
+                .map_err(|error| Obstacle::Refused(error.message))?;
         }
         let ends_pending = match task {
             Task::Grow | Task::Balance { .. } => true,

@@ -92,7 +92,7 @@ impl Controller {
             (assigned, _) => assigned as i64,
         };
         let total = request.topics.iter().map(count).sum::<i64>();
-        let policy = |text: &str| Err((ErrorCode::PolicyViolation, text.to_string()));
+        let policy = |text: &str| Err(MetadataError::new(ErrorCode::PolicyViolation, text));
         if total > PARTITIONS_PER_REQUEST_MAX {
             return policy("Excessively large number of partitions per request.");
         }
@@ -118,7 +118,7 @@ impl Controller {
         };
         if configs.get("remote.storage.enable").is_some_and(|it| is_true(it)) {
             tiering::check_brokers(image, partitions.iter().flatten())
-                .map_err(|text| (ErrorCode::InvalidConfig, text))?;
+                .map_err(|error| MetadataError::new(ErrorCode::InvalidConfig, error))?;
         }
         // Brokers create the coordinators' topics on behalf of whichever client needs them first.
         if Kind::of_topic(&topic.name).is_none() {
@@ -136,12 +136,12 @@ impl Controller {
         let factor = topic.replication_factor;
         if factor == 0 || factor < -1 {
             let text = "Replication factor must be larger than 0, or -1 to use the default value.";
-            return Err((ErrorCode::InvalidReplicationFactor, text.into()));
+            return Err(MetadataError::new(ErrorCode::InvalidReplicationFactor, text));
         }
         let partitions = topic.num_partitions;
         if partitions == 0 || partitions < -1 {
             let text = "Number of partitions was set to an invalid non-positive value.";
-            return Err((ErrorCode::InvalidPartitions, text.into()));
+            return Err(MetadataError::new(ErrorCode::InvalidPartitions, text));
         }
         let factor = if factor == -1 { self.settings.replication_factor } else { factor };
         let partitions = if partitions == -1 { self.settings.num_partitions } else { partitions };
@@ -245,26 +245,30 @@ fn distinct_topics(
     }
     request.topics.iter().filter_map(move |topic| match seen.remove(topic.name.as_str())? {
         1 => Some((topic, Ok(()))),
-        _ => Some((topic, Err((ErrorCode::InvalidRequest, "Duplicate topic name.".into())))),
+        _ => Some((
+            topic,
+            Err(MetadataError::new(ErrorCode::InvalidRequest, "Duplicate topic name.")),
+        )),
     })
 }
 
 fn check_name(image: &Image, name: &str) -> Result<(), MetadataError> {
     if name == METADATA_TOPIC {
         let text = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
-        return Err((ErrorCode::InvalidRequest, text));
+        return Err(MetadataError::new(ErrorCode::InvalidRequest, text));
     }
     names::check_topic_name(name)
-        .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
+        .map_err(|error| MetadataError::new(ErrorCode::InvalidTopicException, error))?;
     if image.topic_ids.contains_key(name) {
-        return Err((ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
+        let text = format!("Topic '{name}' already exists.");
+        return Err(MetadataError::new(ErrorCode::TopicAlreadyExists, text));
     }
     // A request's own topics may collide with each other, as in Kafka.
     if image.colliding_topic(name).is_some() {
         // Kafka names the other topic, which the client may not be allowed to see.
         let text =
             format!("Topic '{name}' collides with a topic that differs only in '.' and '_'.");
-        return Err((ErrorCode::InvalidTopicException, text));
+        return Err(MetadataError::new(ErrorCode::InvalidTopicException, text));
     }
     Ok(())
 }
@@ -273,13 +277,13 @@ fn check_configs(
     sources: ConfigSources<'_>,
     topic: &CreatableTopic,
 ) -> Result<BTreeMap<String, String>, MetadataError> {
-    let refuse = |text: String| (ErrorCode::InvalidConfig, text);
+    let refuse = |error| MetadataError::new(ErrorCode::InvalidConfig, error);
     let nulls = topic.configs.iter().filter(|config| config.value.is_none());
     let nulls: BTreeSet<&str> = nulls.map(|config| config.name.as_str()).collect();
     if !nulls.is_empty() {
         let names: Vec<&str> = nulls.into_iter().collect();
         let text = format!("Null value not supported for topic configs: {}", names.join(","));
-        return Err(refuse(text));
+        return Err(MetadataError::new(ErrorCode::InvalidConfig, text));
     }
     let pairs = topic.configs.iter();
     let pairs = pairs.filter_map(|config| Some((config.name.as_str(), config.value.as_deref()?)));
@@ -294,7 +298,7 @@ fn assigned(image: &Image, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, Meta
     let given_twice = |what: &str| {
         let text =
             format!("A manual partition assignment was specified, but {what} was not set to -1.");
-        Err((ErrorCode::InvalidRequest, text))
+        Err(MetadataError::new(ErrorCode::InvalidRequest, text))
     };
     if topic.replication_factor != -1 {
         return given_twice("replication factor");
@@ -302,7 +306,7 @@ fn assigned(image: &Image, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, Meta
     if topic.num_partitions != -1 {
         return given_twice("numPartitions");
     }
-    let refuse = |text: String| Err((ErrorCode::InvalidReplicaAssignment, text));
+    let refuse = |text: String| Err(MetadataError::new(ErrorCode::InvalidReplicaAssignment, text));
     let mut partitions = BTreeMap::<i32, Vec<i32>>::new();
     let mut factor = None;
     for assignment in &topic.assignments {
@@ -328,8 +332,7 @@ pub(super) fn check_replicas(
     assignment: &CreatableReplicaAssignment,
     factor: Option<usize>,
 ) -> Result<(), MetadataError> {
-    check_assignment(image, &assignment.broker_ids, factor)
-        .map_err(|text| (ErrorCode::InvalidReplicaAssignment, text))?;
+    check_assignment(image, &assignment.broker_ids, factor)?;
     let active = |id: &i32| image.brokers[id].is_active();
     if assignment.broker_ids.iter().any(active) {
         return Ok(());
@@ -339,31 +342,32 @@ pub(super) fn check_replicas(
          in controlled shutdown.",
         assignment.partition_index
     );
-    Err((ErrorCode::InvalidReplicaAssignment, text))
+    Err(MetadataError::new(ErrorCode::InvalidReplicaAssignment, text))
 }
 
 pub(super) fn check_assignment(
     image: &Image,
     replicas: &[i32],
     factor: Option<usize>,
-) -> Result<(), String> {
+) -> Result<(), MetadataError> {
     const HEAD: &str = "The manual partition assignment includes";
+    let refuse = |text| Err(MetadataError::new(ErrorCode::InvalidReplicaAssignment, text));
     let mut brokers = replicas.to_vec();
     brokers.sort_unstable();
     let count = brokers.len();
     if count == 0 {
-        return Err(format!("{HEAD} an empty replica list."));
+        return refuse(format!("{HEAD} an empty replica list."));
     }
     for (at, broker) in brokers.iter().enumerate() {
         if !image.brokers.contains_key(broker) {
-            return Err(format!("{HEAD} broker {broker}, but no such broker is registered."));
+            return refuse(format!("{HEAD} broker {broker}, but no such broker is registered."));
         }
         if at > 0 && brokers[at - 1] == *broker {
-            return Err(format!("{HEAD} the broker {broker} more than once."));
+            return refuse(format!("{HEAD} the broker {broker} more than once."));
         }
     }
     match factor {
-        Some(factor) if factor != count => Err(format!(
+        Some(factor) if factor != count => refuse(format!(
             "{HEAD} a partition with {count} replica(s), but this is not consistent with previous \
              partitions, which have {factor} replica(s)."
         )),
@@ -372,7 +376,8 @@ pub(super) fn check_assignment(
 }
 
 pub(super) fn too_large() -> MetadataError {
-    (ErrorCode::PolicyViolation, "Unable to perform excessively large batch operation.".into())
+    let text = "Unable to perform excessively large batch operation.";
+    MetadataError::new(ErrorCode::PolicyViolation, text)
 }
 
 fn refuse_all(request: &CreateTopicsRequest, refusal: &MetadataError) -> CreateTopicsResponse {
@@ -383,8 +388,8 @@ fn refuse_all(request: &CreateTopicsRequest, refusal: &MetadataError) -> CreateT
 fn refused_topic(name: &str, refusal: &MetadataError) -> CreatableTopicResult {
     CreatableTopicResult {
         name: name.to_string(),
-        error_code: refusal.0,
-        error_message: Some(refusal.1.clone()),
+        error_code: refusal.code,
+        error_message: Some(refusal.message.clone()),
         ..Default::default()
     }
 }

@@ -55,7 +55,7 @@ impl Controller {
         }
         if !records.is_empty() && self.append_atomic(now_ms, records, out).is_err() {
             let text = "Unable to perform excessively large batch operation.";
-            let refusal = (ErrorCode::PolicyViolation, text.to_string());
+            let refusal = MetadataError::new(ErrorCode::PolicyViolation, text);
             responses = request_states(request).map(|state| refused(&state, &refusal)).collect();
         }
         DeleteTopicsResponse { responses, throttle_time_ms: 0 }
@@ -90,7 +90,7 @@ impl Controller {
         twice: &BTreeSet<Uuid>,
     ) -> Result<(String, Uuid), MetadataError> {
         let image = self.image();
-        let refuse = |code: ErrorCode, text: &str| Err((code, text.to_string()));
+        let refuse = |code: ErrorCode, text: &str| Err(MetadataError::new(code, text));
         if !self.settings.delete_topic_enable {
             return refuse(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");
         }
@@ -128,7 +128,7 @@ fn request_states(request: &DeleteTopicsRequest) -> impl Iterator<Item = DeleteT
 fn targets(
     request: &DeleteTopicsRequest,
 ) -> impl Iterator<Item = (DeleteTopicState, Result<Target, MetadataError>)> {
-    let refuse = |text: &str| Err((ErrorCode::InvalidRequest, text.to_string()));
+    let refuse = |text: &str| Err(MetadataError::new(ErrorCode::InvalidRequest, text));
     let target = move |state: &DeleteTopicState| match (&state.name, state.topic_id) {
         (None, Uuid::ZERO) => refuse("Neither topic name nor id were specified."),
         (None, id) => Ok(Target::Id(id)),
@@ -154,7 +154,7 @@ fn refused(state: &DeleteTopicState, refusal: &MetadataError) -> DeletableTopicR
     DeletableTopicResult {
         name: state.name.clone(),
         topic_id: state.topic_id,
-        error_code: refusal.0,
-        error_message: Some(refusal.1.clone()),
+        error_code: refusal.code,
+        error_message: Some(refusal.message.clone()),
     }
 }

@@ -34,15 +34,14 @@ impl Controller {
         let present = self.image().partition_count();
         for topic in once {
             let grown = self.grow(topic, present, &mut records);
-            results.push(result(&topic.name, grown.err()));
+            results.push(result(&topic.name, grown));
         }
         let mut response = CreatePartitionsResponse { throttle_time_ms: 0, results };
         if !request.validate_only
             && !records.is_empty()
             && self.append_atomic(now_ms, records, out).is_err()
         {
-            let (code, text) = create::too_large();
-            response = refuse_all(request, &(code, Some(text)));
+            response = refuse_all(request, &create::too_large());
         }
         response
     }
@@ -54,10 +53,10 @@ impl Controller {
         topic: &CreatePartitionsTopic,
         all: usize,
         records: &mut Vec<MetadataRecord>,
-    ) -> Result<(), Reason> {
+    ) -> Result<(), MetadataError> {
         let image = self.image();
         let Some(present) = image.topic_named(&topic.name) else {
-            return Err((ErrorCode::UnknownTopicOrPartition, None));
+            return Err(MetadataError::new(ErrorCode::UnknownTopicOrPartition, ""));
         };
         let first = present.partitions.len() as i32;
         let added = check_count(topic, first)?;
@@ -69,12 +68,12 @@ impl Controller {
                 "Attempted to add {added} additional partition(s), but only {given} assignment(s) \
                  were specified."
             );
-            return Err((ErrorCode::InvalidReplicaAssignment, Some(text)));
+            return Err(MetadataError::new(ErrorCode::InvalidReplicaAssignment, text));
         }
         let staged = records.len() + added;
         if staged as i64 > PARTITIONS_PER_REQUEST_MAX || all + staged > PARTITIONS_MAX {
             let text = "Excessively large number of partitions per request.";
-            return Err((ErrorCode::PolicyViolation, Some(text.into())));
+            return Err(MetadataError::new(ErrorCode::PolicyViolation, text));
         }
         let factor = present
             .partitions
@@ -84,13 +83,12 @@ impl Controller {
         let replicas = match &topic.assignments {
             None => self.place_replicas(factor as i16, added, records.len()),
             Some(assignments) => self.assigned_after(first, factor, assignments),
-        };
-        let replicas = replicas.map_err(|(code, text)| (code, Some(text)))?;
+        }?;
         if tiering::is_enabled(self.image(), &present.name) {
             tiering::check_brokers(self.image(), replicas.iter().flatten())
-                .map_err(|text| (ErrorCode::InvalidReplicaAssignment, Some(text)))?;
+                .map_err(|error| MetadataError::new(ErrorCode::InvalidReplicaAssignment, error))?;
         }
-        self.mutations.admit(added).map_err(|(code, text)| (code, Some(text)))?;
+        self.mutations.admit(added)?;
         for (index, replicas) in (first..).zip(replicas) {
             records.push(self.partition_record(present.id, index, replicas));
         }
@@ -115,14 +113,11 @@ impl Controller {
     }
 }
 
-/// The error code for a topic, with Kafka's message if it has one.
-type Reason = (ErrorCode, Option<String>);
-
 /// How many partitions are to be added to the `present` ones.
-fn check_count(topic: &CreatePartitionsTopic, present: i32) -> Result<usize, Reason> {
+fn check_count(topic: &CreatePartitionsTopic, present: i32) -> Result<usize, MetadataError> {
     let name = &topic.name;
     let count = topic.count;
-    let refuse = |text| Err((ErrorCode::InvalidPartitions, Some(text)));
+    let refuse = |text| Err(MetadataError::new(ErrorCode::InvalidPartitions, text));
     if count == present {
         return refuse(format!("Topic already has {present} partition(s)."));
     }
@@ -150,21 +145,26 @@ fn distinct_topics(
             None => {}
             Some(1) => once.push(topic),
             Some(_) => {
-                let why = (ErrorCode::InvalidRequest, Some("Duplicate topic name.".to_string()));
-                refused.push(result(&topic.name, Some(why)));
+                let why = MetadataError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
+                refused.push(result(&topic.name, Err(why)));
             }
         }
     }
     (once, refused)
 }
 
-fn refuse_all(request: &CreatePartitionsRequest, reason: &Reason) -> CreatePartitionsResponse {
+fn refuse_all(
+    request: &CreatePartitionsRequest,
+    reason: &MetadataError,
+) -> CreatePartitionsResponse {
     let (once, mut results) = distinct_topics(request);
-    results.extend(once.iter().map(|topic| result(&topic.name, Some(reason.clone()))));
+    results.extend(once.iter().map(|topic| result(&topic.name, Err(reason.clone()))));
     CreatePartitionsResponse { throttle_time_ms: 0, results }
 }
 
-fn result(name: &str, reason: Option<Reason>) -> CreatePartitionsTopicResult {
-    let (error_code, error_message) = reason.unwrap_or_default();
+fn result(name: &str, grown: Result<(), MetadataError>) -> CreatePartitionsTopicResult {
+    let (error_code, message) = MetadataError::fields(grown);
+    // Kafka has no message for an unknown topic.
+    let error_message = message.filter(|text| !text.is_empty());
     CreatePartitionsTopicResult { name: name.to_string(), error_code, error_message }
 }

@@ -239,12 +239,8 @@ impl Controller {
             let result = |&partition_id: &i32| {
                 let planned =
                     self.plan_election(request.election_type, &asked.topic, partition_id, batch);
-                let (error_code, error_message) = planned.err().unzip();
-                PartitionResult {
-                    partition_id,
-                    error_code: error_code.unwrap_or_default(),
-                    error_message,
-                }
+                let (error_code, error_message) = MetadataError::fields(planned);
+                PartitionResult { partition_id, error_code, error_message }
             };
             let mut partition_result: Vec<_> = asked.partitions.iter().map(result).collect();
             // As in Kafka, a request for all partitions omits those that need no election.
@@ -266,35 +262,37 @@ impl Controller {
         index: i32,
         batch: &mut Batch,
     ) -> Result<(), MetadataError> {
-        let unknown = ErrorCode::UnknownTopicOrPartition;
+        let unknown = |text| MetadataError::new(ErrorCode::UnknownTopicOrPartition, text);
         let shown = names::shown(name);
         let topic = self.image().topic_named(name);
-        let topic = topic.ok_or_else(|| (unknown, format!("No such topic as {shown}")))?;
+        let topic = topic.ok_or_else(|| unknown(format!("No such topic as {shown}")))?;
         let old = topic.partitions.get(&index);
-        let old = old.ok_or_else(|| (unknown, format!("No such partition as {shown}-{index}")))?;
-        let (election, is_needed, failure) = match kind {
+        let old = old.ok_or_else(|| unknown(format!("No such partition as {shown}-{index}")))?;
+        let (election, is_needed, code, text) = match kind {
             ELECTION_PREFERRED => (
                 Election::Preferred,
                 old.replicas.first() != Some(&old.leader),
-                (ErrorCode::PreferredLeaderNotAvailable, "The preferred leader was not available."),
+                ErrorCode::PreferredLeaderNotAvailable,
+                "The preferred leader was not available.",
             ),
             ELECTION_UNCLEAN => (
                 Election::Unclean,
                 old.leader == NO_LEADER,
-                (
-                    ErrorCode::EligibleLeadersNotAvailable,
-                    "Eligible topic partition leaders are not available.",
-                ),
+                ErrorCode::EligibleLeadersNotAvailable,
+                "Eligible topic partition leaders are not available.",
             ),
-            _ => return Err((ErrorCode::InvalidRequest, format!("Unknown election type {kind}"))),
+            _ => {
+                let text = format!("Unknown election type {kind}");
+                return Err(MetadataError::new(ErrorCode::InvalidRequest, text));
+            }
         };
         if !is_needed || !batch.is_first(topic, index) {
             let text = "Leader election not needed for topic partition.";
-            return Err((ErrorCode::ElectionNotNeeded, text.into()));
+            return Err(MetadataError::new(ErrorCode::ElectionNotNeeded, text));
         }
         let mut change = PartitionChange::new(self.config_sources(), topic, index);
         change.election = election;
-        batch.records.push(change.finish().ok_or_else(|| (failure.0, failure.1.to_string()))?);
+        batch.records.push(change.finish().ok_or_else(|| MetadataError::new(code, text))?);
         Ok(())
     }
 

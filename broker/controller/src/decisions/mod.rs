@@ -46,5 +46,5 @@ pub mod users;
 
 pub use balancer::{Balancing, Obstacle};
 pub use machine::{Batches, Controller, Settings};
-pub use node::{ControllerNode, NodeStart, OwnRequest};
+pub use node::{AdvanceError, ControllerNode, NodeStart, OwnRequest};
 pub use sessions::Notice;

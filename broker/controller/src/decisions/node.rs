@@ -7,7 +7,9 @@
 
 use ringlog_metadata::features::CONTROLLERS_FROM;
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metadata::{Endpoint, Fold, Image, MetadataError, Node, Position, bootstrap, features};
+use ringlog_metadata::{
+    Endpoint, Fold, FoldError, Image, MetadataError, Node, Position, bootstrap, features,
+};
 use ringlog_wire::api::add_raft_voter::AddRaftVoterRequest;
 use ringlog_wire::api::broker_registration::{Feature, Listener};
 use ringlog_wire::api::controller_registration::ControllerRegistrationRequest;
@@ -24,6 +26,20 @@ use super::describe_quorum;
 use super::machine::{Batches, Controller, Settings};
 use super::sessions::Notice;
 use crate::quorum::{Quorum, SUPERSEDED, VoterChange};
+
+/// Why a controller must not go on with its log.
+#[derive(Debug, thiserror::Error)]
+pub enum AdvanceError {
+    /// The log is an old copy.
+    #[error("{SUPERSEDED}")]
+    Superseded,
+    /// A record cannot be applied.
+    #[error(transparent)]
+    Fold(#[from] FoldError),
+    /// The cluster has features that this build lacks, as [`features::unsupported`] explains.
+    #[error("{0}")]
+    Features(String),
+}
 
 /// What a controller starts with, apart from its quorum.
 #[derive(Clone, Debug)]
@@ -113,9 +129,9 @@ impl ControllerNode {
     /// # Errors
     /// This build cannot replay or continue the log, or the log is an old copy. The node must not
     /// go on.
-    pub fn advance(&mut self, now_ms: i64) -> Result<(), String> {
+    pub fn advance(&mut self, now_ms: i64) -> Result<(), AdvanceError> {
         if self.quorum.is_superseded() {
-            return Err(SUPERSEDED.into());
+            return Err(AdvanceError::Superseded);
         }
         self.quorum.poll(now_ms);
         if self.active().is_none() {
@@ -127,7 +143,7 @@ impl ControllerNode {
         let next = self.committed.staged().applied.offset + 1;
         let end = self.quorum.high_watermark();
         for entry in self.quorum.log().entries_from(next).take_while(|it| it.last.offset < end) {
-            self.committed.apply_batches(&entry.bytes).map_err(|error| error.to_string())?;
+            self.committed.apply_batches(&entry.bytes)?;
         }
         self.is_loaded |= self.quorum.is_caught_up();
         if self.active.is_none() && self.quorum.is_established() {
@@ -168,7 +184,7 @@ impl ControllerNode {
         }
     }
 
-    fn activate(&mut self, now_ms: i64) -> Result<(), String> {
+    fn activate(&mut self, now_ms: i64) -> Result<(), AdvanceError> {
         let node = self.node.clone();
         let settings = self.settings.clone();
         let epoch = self.quorum.epoch();
@@ -183,7 +199,7 @@ impl ControllerNode {
             controller.prepare_log(now_ms, initial, out);
             if let Some(why) = features::unsupported(controller.image()) {
                 out.clear();
-                return Err(why);
+                return Err(AdvanceError::Features(why));
             }
             // This fails only at a metadata version in which controllers do not register.
             let _ = controller.register_controller(now_ms, registration, out);
@@ -246,7 +262,8 @@ impl ControllerNode {
                 controller.append_control(now_ms, it, out);
             }
         });
-        appended.ok_or((ErrorCode::RequestTimedOut, "The controller is not active yet.".into()))
+        let text = "The controller is not active yet.";
+        appended.ok_or(MetadataError::new(ErrorCode::RequestTimedOut, text))
     }
 
     /// Answers a DescribeQuorum request.

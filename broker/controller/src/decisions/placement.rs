@@ -28,7 +28,7 @@ pub(super) fn place(
     let (mut active, fenced): (Vec<_>, Vec<_>) = usable.partition(|broker| broker.is_active());
     let refuse = |why: String| {
         let text = format!("Unable to replicate the partition {factor} time(s): {why}");
-        Err((ErrorCode::InvalidReplicationFactor, text))
+        Err(MetadataError::new(ErrorCode::InvalidReplicationFactor, text))
     };
     if active.is_empty() {
         return refuse(if image.brokers.values().any(BrokerImage::is_active) {

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::MetadataError;
 use ringlog_metadata::quota::{Entity, Quota, Quotas, Throttle};
+use ringlog_metadata::{InvalidSetting, MetadataError};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,
@@ -36,9 +36,12 @@ impl Controller {
             let changes = match times.remove(entity) {
                 None => continue,
                 Some(1) => changes(&self.image().quotas, entity, entry),
-                Some(_) => Err("The request names this entity more than once.".into()),
+                Some(_) => {
+                    Err(InvalidSetting("The request names this entity more than once.".into()))
+                }
             };
-            let changes = changes.map_err(|text| (ErrorCode::InvalidRequest, text));
+            let changes =
+                changes.map_err(|error| MetadataError::new(ErrorCode::InvalidRequest, error));
             results.push((entry, changes.map(|changes| records.extend(changes))));
         }
         let must_write = !request.validate_only && !records.is_empty();
@@ -48,8 +51,7 @@ impl Controller {
             }
         }
         let result = |(entry, result): (&EntryData, Result<(), MetadataError>)| {
-            let (error_code, error_message) = result.err().unzip();
-            let error_code = error_code.unwrap_or_default();
+            let (error_code, error_message) = MetadataError::fields(result);
             EntryResult { error_code, error_message, entity: entry.entity.clone() }
         };
         let entries = results.into_iter().map(result).collect();
@@ -89,19 +91,24 @@ fn changes(
     quotas: &Quotas,
     entity: &Entity,
     entry: &EntryData,
-) -> Result<Vec<MetadataRecord>, String> {
+) -> Result<Vec<MetadataRecord>, InvalidSetting> {
     entity.check()?;
     let mut seen = BTreeSet::new();
     let mut records = Vec::new();
     for op in &entry.ops {
         if !seen.insert(&op.key) {
-            return Err(format!("The request names the quota {} more than once.", op.key));
+            return Err(InvalidSetting(format!(
+                "The request names the quota {} more than once.",
+                op.key
+            )));
         }
         let value = (!op.remove).then_some(op.value);
         if let Some(value) = value {
             // A quota that an Apache controller has set for a host name can still be removed.
             if let Some(name) = entity.host_name() {
-                return Err(format!("{name} is not an IP address. Host names are not supported."));
+                return Err(InvalidSetting(format!(
+                    "{name} is not an IP address. Host names are not supported."
+                )));
             }
             Quota::check(entity, &op.key, value)?;
         }

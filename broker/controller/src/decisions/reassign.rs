@@ -31,13 +31,12 @@ fn check_move(
     replicas: &[i32],
     factor_may_change: bool,
 ) -> Result<(), MetadataError> {
-    create::check_assignment(image, replicas, None)
-        .map_err(|text| (ErrorCode::InvalidReplicaAssignment, text))?;
+    create::check_assignment(image, replicas, None)?;
     let old = partition.replicas.len() - partition.removing.len();
     let new = replicas.len();
     if !factor_may_change && old != new {
         let text = format!("The replication factor is changed from {old} to {new}");
-        return Err((ErrorCode::InvalidReplicationFactor, text));
+        return Err(MetadataError::new(ErrorCode::InvalidReplicationFactor, text));
     }
     Ok(())
 }
@@ -61,9 +60,8 @@ impl Controller {
             let result = |asked: &ReassignablePartition| {
                 let planned =
                     self.plan_move(&topic.name, asked, allow_replication_factor_change, &mut batch);
-                let (error_code, error_message) = planned.err().unzip();
+                let (error_code, error_message) = MetadataError::fields(planned);
                 let partition_index = asked.partition_index;
-                let error_code = error_code.unwrap_or_default();
                 ReassignablePartitionResponse { partition_index, error_code, error_message }
             };
             let partitions = topic.partitions.iter().map(result).collect();
@@ -86,19 +84,17 @@ impl Controller {
         batch: &mut Batch,
     ) -> Result<(), MetadataError> {
         let index = asked.partition_index;
-        let unknown = ErrorCode::UnknownTopicOrPartition;
+        let unknown = |text| MetadataError::new(ErrorCode::UnknownTopicOrPartition, text);
         let shown = names::shown(name);
         let topic = self.image().topic_named(name);
         let topic =
-            topic.ok_or_else(|| (unknown, format!("Unable to find a topic named {shown}.")))?;
+            topic.ok_or_else(|| unknown(format!("Unable to find a topic named {shown}.")))?;
         let old = topic.partitions.get(&index);
         let old =
-            old.ok_or_else(|| (unknown, format!("Unable to find partition {shown}:{index}.")))?;
+            old.ok_or_else(|| unknown(format!("Unable to find partition {shown}:{index}.")))?;
         if batch.has(topic, index) {
-            return Err((
-                ErrorCode::InvalidRequest,
-                "The request changes this partition twice.".into(),
-            ));
+            let text = "The request changes this partition twice.";
+            return Err(MetadataError::new(ErrorCode::InvalidRequest, text));
         }
         let original = without(&old.replicas, &old.adding);
         let mut change = PartitionChange::new(self.config_sources(), topic, index);
@@ -106,7 +102,9 @@ impl Controller {
             check_move(self.image(), old, target, factor_may_change)?;
             if tiering::is_enabled(self.image(), name) {
                 tiering::check_brokers(self.image(), without(target, &old.replicas).iter())
-                    .map_err(|text| (ErrorCode::InvalidReplicaAssignment, text))?;
+                    .map_err(|error| {
+                        MetadataError::new(ErrorCode::InvalidReplicaAssignment, error)
+                    })?;
             }
             // A replica that an earlier move was adding goes at once, unless it may be needed.
             let is_needed =
@@ -119,7 +117,7 @@ impl Controller {
             change.new.removing.sort_unstable();
         } else if old.adding.is_empty() && old.removing.is_empty() {
             let text = "No partition reassignment is in progress.";
-            return Err((ErrorCode::NoReassignmentInProgress, text.into()));
+            return Err(MetadataError::new(ErrorCode::NoReassignmentInProgress, text));
         } else {
             let complete = if old.isr.is_empty() { &old.elr } else { &old.isr };
             if !complete.iter().any(|id| original.contains(id)) && !change.allows_unclean() {
@@ -127,7 +125,7 @@ impl Controller {
                     "Unable to revert partition assignment for {shown}:{index} because it would \
                      require an unclean leader election."
                 );
-                return Err((ErrorCode::InvalidReplicaAssignment, text));
+                return Err(MetadataError::new(ErrorCode::InvalidReplicaAssignment, text));
             }
             change.set_replicas(original);
             change.new.adding = Vec::new();

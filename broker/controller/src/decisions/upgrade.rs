@@ -28,6 +28,11 @@ enum Direction {
     Unknown,
 }
 
+/// Why a feature cannot get a level, in the words of Kafka's response.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct InvalidUpdate(String);
+
 impl Controller {
     /// Sets feature levels. `version` is the request's API version.
     pub fn update_features(
@@ -67,7 +72,7 @@ impl Controller {
         &self,
         version: i16,
         request: &UpdateFeaturesRequest,
-    ) -> Result<Vec<MetadataRecord>, String> {
+    ) -> Result<Vec<MetadataRecord>, InvalidUpdate> {
         let image = self.image();
         // If a feature is listed twice, the last entry counts, as in Kafka.
         let updates: BTreeMap<&str, (i16, Direction)> = request
@@ -99,10 +104,10 @@ impl Controller {
                 None => level_of(image, METADATA_VERSION),
             };
             if feature == ELR_VERSION && level > 0 && metadata_version < ELR_FROM {
-                return Err(format!(
+                return Err(InvalidUpdate(format!(
                     "{feature} could not be set to {level} because it depends on \
                      {METADATA_VERSION} level {ELR_FROM}"
-                ));
+                )));
             }
             if level == current {
                 continue;
@@ -148,12 +153,12 @@ fn level_of(image: &Image, feature: &str) -> i16 {
     }
 }
 
-fn invalid(feature: &str, level: i16, why: &str) -> Result<(), String> {
-    Err(format!("Invalid update version {level} for feature {feature}. {why}"))
+fn invalid(feature: &str, level: i16, why: &str) -> Result<(), InvalidUpdate> {
+    Err(InvalidUpdate(format!("Invalid update version {level} for feature {feature}. {why}")))
 }
 
 /// Every registered node must support the level, even one that is fenced or gone.
-fn check_nodes(image: &Image, feature: &str, level: i16) -> Result<(), String> {
+fn check_nodes(image: &Image, feature: &str, level: i16) -> Result<(), InvalidUpdate> {
     let brokers = image.brokers.values().map(|it| ("Broker", it.id, &it.features));
     let controllers = image.controllers.values().map(|it| ("Controller", it.id, &it.features));
     for (kind, id, ranges) in brokers.chain(controllers) {
@@ -171,7 +176,7 @@ fn check_level(
     supported: &[FeatureRange],
     feature: &str,
     level: i16,
-) -> Result<(), String> {
+) -> Result<(), InvalidUpdate> {
     if level < 0 {
         return invalid(feature, level, "A feature version cannot be less than 0.");
     }
@@ -194,7 +199,7 @@ fn check_direction(
     current: i16,
     level: i16,
     direction: Direction,
-) -> Result<(), String> {
+) -> Result<(), InvalidUpdate> {
     if level > current && direction != Direction::Up {
         return invalid(feature, level, "Can't downgrade to a newer version.");
     }
@@ -226,7 +231,9 @@ fn check_direction(
         }
         _ => return Ok(()),
     };
-    Err(format!("Unsupported {METADATA_VERSION} downgrade from {current} to {level}. {why}"))
+    Err(InvalidUpdate(format!(
+        "Unsupported {METADATA_VERSION} downgrade from {current} to {level}. {why}"
+    )))
 }
 
 fn refused(error_code: ErrorCode, text: String) -> UpdateFeaturesResponse {

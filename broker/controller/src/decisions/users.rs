@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringlog_metadata::MetadataError;
 use ringlog_wire::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -21,7 +22,7 @@ const SCRAM_FROM: i16 = 11;
 /// The longest name and the longest salt, in bytes. A SCRAM message must have room for each.
 const FIELD_BYTES_MAX: usize = 1024;
 
-type Decision = Result<MetadataRecord, (ErrorCode, &'static str)>;
+type Decision = Result<MetadataRecord, MetadataError>;
 
 /// The records that give a new cluster its first user, for both SCRAM mechanisms. `random` draws
 /// the salts.
@@ -108,17 +109,18 @@ impl Controller {
         let upsertions = request.upsertions.iter().map(|it| (&it.name, self.upsertion(it)));
         let mut decisions = BTreeMap::<&String, Decision>::new();
         for (user, decision) in deletions.chain(upsertions) {
-            let twice = (ErrorCode::DuplicateResource, "The request changes the user twice.");
+            let text = "The request changes the user twice.";
+            let twice = MetadataError::new(ErrorCode::DuplicateResource, text);
             // As in Kafka, the first error of a user is the one that is reported.
             let replace = |first: &mut Decision| *first = first.clone().and(Err(twice));
             decisions.entry(user).and_modify(replace).or_insert(decision);
         }
         let result = |(user, decision): (&&String, &Decision)| {
-            let (error_code, text) = decision.as_ref().err().copied().unzip();
+            let error = decision.as_ref().err();
             AlterUserScramCredentialsResult {
                 user: user.to_string(),
-                error_code: error_code.unwrap_or_default(),
-                error_message: text.map(str::to_string),
+                error_code: error.map_or(ErrorCode::None, |it| it.code),
+                error_message: error.map(|it| it.message.clone()),
             }
         };
         let results = decisions.iter().map(result).chain(refused).collect();
@@ -126,21 +128,25 @@ impl Controller {
         AlterUserScramCredentialsResponse { throttle_time_ms: 0, results }
     }
 
-    fn check_user(&self, name: &str, mechanism: i8) -> Result<Hash, (ErrorCode, &'static str)> {
+    fn check_user(&self, name: &str, mechanism: i8) -> Result<Hash, MetadataError> {
         if self.image().written_version() < SCRAM_FROM {
-            return Err((ErrorCode::UnsupportedVersion, "SCRAM needs metadata.version 3.5-IV2."));
+            let text = "SCRAM needs metadata.version 3.5-IV2.";
+            return Err(MetadataError::new(ErrorCode::UnsupportedVersion, text));
         }
         if name.is_empty() {
-            return Err((ErrorCode::UnacceptableCredential, "The user's name is empty."));
+            let text = "The user's name is empty.";
+            return Err(MetadataError::new(ErrorCode::UnacceptableCredential, text));
         }
-        let unknown = (ErrorCode::UnsupportedSaslMechanism, "The SCRAM mechanism is unknown.");
+        let text = "The SCRAM mechanism is unknown.";
+        let unknown = MetadataError::new(ErrorCode::UnsupportedSaslMechanism, text);
         Hash::with_id(mechanism).ok_or(unknown)
     }
 
     fn deletion(&self, asked: &ScramCredentialDeletion) -> Decision {
         let ScramCredentialDeletion { name, mechanism } = asked.clone();
         self.check_user(&name, mechanism)?;
-        let missing = (ErrorCode::ResourceNotFound, "The user has no such credential.");
+        let missing =
+            MetadataError::new(ErrorCode::ResourceNotFound, "The user has no such credential.");
         self.image().security.scram_credential(&name, mechanism).ok_or(missing)?;
         Ok(RemoveUserScramCredentialRecord { name, mechanism }.into())
     }
@@ -154,6 +160,6 @@ impl Controller {
         } else {
             return Ok(credential(hash, asked));
         };
-        Err((ErrorCode::UnacceptableCredential, why))
+        Err(MetadataError::new(ErrorCode::UnacceptableCredential, why))
     }
 }

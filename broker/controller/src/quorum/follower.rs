@@ -1,10 +1,10 @@
 //! Following: finding the leader, and copying its log or its snapshot (`broker/KRAFT.md` C3, E5).
 
 use ringlog_metadata::batches::BATCH_BYTES_MAX;
-use ringlog_metadata::download::{Download, Progress};
+use ringlog_metadata::download::{Download, Progress, SnapshotTooLarge};
 use ringlog_metadata::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
 use ringlog_metadata::snapshot::{SnapshotError, SnapshotId};
-use ringlog_metadata::{Position, snapshot};
+use ringlog_metadata::{FoldError, Position, snapshot};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{
     self, FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
@@ -18,6 +18,30 @@ use super::{CommitMode, DiskOp, Entry, HostPort, MemoryLog, Quorum, Role, only, 
 const RETRY_MS: i64 = 25;
 /// No real snapshot ends above this offset, and offsets below it cannot overflow.
 const OFFSET_MAX: i64 = 1 << 62;
+
+/// Why a node must not go on following its leader.
+#[derive(Debug, thiserror::Error)]
+pub enum FollowerError {
+    /// The leader lacks a committed record.
+    #[error(
+        "the metadata log of the leader, node {leader}, lacks record {offset}, which was \
+         committed. If that node was restored from a copy or has lost data, stop it, and give it \
+         an empty data directory. If this node was restored, or `ringlog force-quorum` has run on \
+         another node, move this node's data directory aside instead"
+    )]
+    LostRecord {
+        /// The leader's node id.
+        leader: i32,
+        /// The record's offset.
+        offset: i64,
+    },
+    /// The snapshot cannot be downloaded.
+    #[error(transparent)]
+    Download(#[from] SnapshotTooLarge),
+    /// The snapshot has a record that this build cannot apply.
+    #[error("the leader's snapshot cannot be used: {0}")]
+    Snapshot(FoldError),
+}
 
 /// A request for the leader's log.
 #[derive(Clone, Debug, PartialEq)]
@@ -171,7 +195,7 @@ impl Quorum {
     ///
     /// # Errors
     /// The leader lacks a committed record. This node must not go on.
-    pub fn fetched(&mut self, now_ms: i64, response: &FetchResponse) -> Result<(), String> {
+    pub fn fetched(&mut self, now_ms: i64, response: &FetchResponse) -> Result<(), FollowerError> {
         let sent = self.following.in_flight.take().filter(|_| !self.is_leader());
         let Some((epoch, from)) = sent else { return Ok(()) };
         let Some(data) = only(&response.responses).and_then(|it| only(&it.partitions)) else {
@@ -213,7 +237,7 @@ impl Quorum {
         self.following.last_contact = Some((leader, now_ms));
     }
 
-    fn copy(&mut self, now_ms: i64, data: &PartitionData) -> Result<(), String> {
+    fn copy(&mut self, now_ms: i64, data: &PartitionData) -> Result<(), FollowerError> {
         if data.diverging_epoch.end_offset >= 0 {
             return self.truncate(now_ms, &data.diverging_epoch);
         }
@@ -250,7 +274,11 @@ impl Quorum {
         Ok(())
     }
 
-    fn truncate(&mut self, now_ms: i64, leaders: &fetch::EpochEndOffset) -> Result<(), String> {
+    fn truncate(
+        &mut self,
+        now_ms: i64,
+        leaders: &fetch::EpochEndOffset,
+    ) -> Result<(), FollowerError> {
         let own = self.log.end_of_epoch(leaders.epoch);
         let end_offset = if own.epoch == leaders.epoch {
             leaders.end_offset.min(own.offset + 1)
@@ -281,7 +309,7 @@ impl Quorum {
         &mut self,
         now_ms: i64,
         response: &FetchSnapshotResponse,
-    ) -> Result<(), String> {
+    ) -> Result<(), FollowerError> {
         let (Some(download), Some(leader)) = (self.following.download.take(), self.leader()) else {
             return Ok(());
         };
@@ -302,7 +330,7 @@ impl Quorum {
         let image = match snapshot::decode(&self.config.cluster_id, id, &bytes) {
             Ok(image) => image,
             Err(SnapshotError::Records(error)) => {
-                return Err(format!("the leader's snapshot cannot be used: {error}"));
+                return Err(FollowerError::Snapshot(error));
             }
             // The leader's file is damaged. A later snapshot or another leader will do.
             Err(_) => {
@@ -322,15 +350,11 @@ impl Quorum {
         Ok(())
     }
 
-    fn refuse_leader(&mut self) -> String {
+    fn refuse_leader(&mut self) -> FollowerError {
         self.has_refused_leader = true;
-        format!(
-            "the metadata log of the leader, node {}, lacks record {}, which was committed. If \
-             that node was restored from a copy or has lost data, stop it, and give it an empty \
-             data directory. If this node was restored, or `ringlog force-quorum` has run on \
-             another node, move this node's data directory aside instead",
-            self.election.leader.unwrap_or(-1),
-            self.commits().last.offset
-        )
+        FollowerError::LostRecord {
+            leader: self.election.leader.unwrap_or(-1),
+            offset: self.commits().last.offset,
+        }
     }
 }

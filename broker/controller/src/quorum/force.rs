@@ -6,7 +6,7 @@
 
 use ringlog_metadata::batches::{Stamp, control_batch, data_batch_at};
 use ringlog_metadata::image::Voter;
-use ringlog_metadata::{Fold, Image, bootstrap, snapshot};
+use ringlog_metadata::{Fold, FoldError, Image, bootstrap, snapshot};
 use ringlog_wire::records::{MetadataRecord, ProducerIdsRecord};
 
 use super::{Commits, DiskOp, DiskWork, Election, Entry, Stored};
@@ -14,6 +14,17 @@ use super::{Commits, DiskOp, DiskWork, Election, Entry, Stored};
 const EPOCHS_SKIPPED: i32 = 1000;
 const RECORDS_PER_BATCH: usize = 1000;
 const PRODUCER_IDS_SKIPPED: i64 = 10_000_000;
+
+/// Why a node cannot be made the only voter.
+#[derive(Debug, thiserror::Error)]
+pub enum ForceError {
+    /// The log lacks the cluster's first records.
+    #[error("its metadata log is empty")]
+    EmptyLog,
+    /// A record cannot be applied.
+    #[error(transparent)]
+    Fold(#[from] FoldError),
+}
 
 /// The writes after which `survivor` is the only voter of the `stored` log. `start` is the image
 /// that this log continues, and `now_ms` is the wall-clock time.
@@ -25,14 +36,14 @@ pub fn sole_voter(
     stored: &Stored,
     start: Image,
     survivor: Voter,
-) -> Result<DiskWork, String> {
+) -> Result<DiskWork, ForceError> {
     let mut fold = Fold::new(start);
     let last = stored.log.last();
     for entry in stored.log.entries_from(0) {
-        fold.apply_batches(&entry.bytes).map_err(|error| error.to_string())?;
+        fold.apply_batches(&entry.bytes)?;
     }
     let image = fold.staged();
-    let level = image.metadata_version().ok_or("its metadata log is empty")?;
+    let level = image.metadata_version().ok_or(ForceError::EmptyLog)?;
     let known = stored.election.map_or(last.epoch, |it| it.epoch.max(last.epoch));
     let epoch = known.saturating_add(EPOCHS_SKIPPED);
     let next_producer_id = image.next_producer_id.saturating_add(PRODUCER_IDS_SKIPPED);

@@ -379,7 +379,7 @@ impl Quorum {
         now_ms: i64,
         change: VoterChange,
     ) -> Result<Vec<Voter>, MetadataError> {
-        let refuse = |code, text: &str| Err((code, text.to_string()));
+        let refuse = |code, text: &str| Err(MetadataError::new(code, text));
         let Role::Leader(leader) = &self.role else {
             return refuse(ErrorCode::NotLeaderOrFollower, "This controller is not the leader.");
         };

@@ -48,7 +48,7 @@ use ringlog_metadata::{Image, Position};
 pub use self::commit_mode::SUPERSEDED;
 pub use self::disk::{DiskOp, DiskWork};
 pub use self::election::PeerRequest;
-pub use self::follower::LogRequest;
+pub use self::follower::{FollowerError, LogRequest};
 pub use self::ids::{CommitMode, Commits, Election, HostPort, ReplicaKey};
 pub use self::leader::VoterChange;
 pub use self::log::{Entry, MemoryLog};

@@ -4,6 +4,7 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use ringlog_metadata::{InvalidSetting, MetadataError};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use ringlog_wire::records::{ConfigRecord, FeatureLevelRecord};
@@ -48,7 +49,7 @@ fn resource(kind: i8, name: &str, changes: &[&str]) -> ResourceChange {
     }
 }
 
-type Results = Vec<Result<(), (ErrorCode, String)>>;
+type Results = Vec<Result<(), MetadataError>>;
 
 /// Applies the changes. Returns the results and the records that were written.
 fn alter(controller: &mut Controller, ask: &ConfigChanges) -> (Results, Vec<String>) {
@@ -72,7 +73,7 @@ fn changed(controller: &mut Controller, kind: i8, name: &str, changes: &[&str]) 
 fn refused(kind: i8, name: &str, changes: &[&str], code: ErrorCode, message: &str) {
     let request = ask(vec![resource(kind, name, changes)]);
     let (results, log) = alter(&mut with_topics(), &request);
-    assert_eq!(results, [Err((code, message.to_string()))], "{changes:?}");
+    assert_eq!(results, [Err(MetadataError::new(code, message))], "{changes:?}");
     assert!(log.is_empty());
 }
 
@@ -222,9 +223,9 @@ fn what_is_refused_for_brokers() {
     }
     let mut other = resource(RESOURCE_BROKER, "7", &["log.retention.ms=1"]);
     let why = "Unexpected broker id, expected 1, but received 7";
-    other.name = Err(why.into());
+    other.name = Err(InvalidSetting(why.into()));
     let (results, _) = alter(&mut with_topics(), &ask(vec![other]));
-    assert_eq!(results, [Err((InvalidRequest, why.into()))]);
+    assert_eq!(results, [Err(MetadataError::new(InvalidRequest, why))]);
 }
 
 #[test]
@@ -298,10 +299,10 @@ fn alter_configs_replaces_all() {
     // This replacement would remove the cluster-level min.insync.replicas.
     let text = "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.";
     let (results, _) = alter(&mut controller, &replace(RESOURCE_BROKER, "", &["log.roll.ms=7"]));
-    assert_eq!(results, [Err((ErrorCode::InvalidConfig, text.into()))]);
+    assert_eq!(results, [Err(MetadataError::new(ErrorCode::InvalidConfig, text))]);
     let text = "Unknown resource type 8";
     let (results, _) = alter(&mut controller, &replace(8, "1", &["root=INFO"]));
-    assert_eq!(results, [Err((ErrorCode::InvalidRequest, text.into()))]);
+    assert_eq!(results, [Err(MetadataError::new(ErrorCode::InvalidRequest, text))]);
 }
 
 #[test]
@@ -318,13 +319,14 @@ fn resources_are_independent_and_stand_once() {
     let (results, log) = alter(&mut controller, &request);
     assert_eq!((results.len(), log.len()), (3, 2));
     assert_eq!(checked, results);
-    let codes: Vec<_> = results.into_iter().map(|result| result.err().map(|err| err.0)).collect();
+    let codes: Vec<_> =
+        results.into_iter().map(|result| result.err().map(|err| err.code)).collect();
     let unknown = ErrorCode::UnknownTopicOrPartition;
     assert_eq!(codes, [None, Some(ErrorCode::InvalidConfig), Some(unknown)]);
     let twice = resource(RESOURCE_TOPIC, "t1", &["retention.ms=1"]);
     let (results, _) = alter(&mut controller, &ask(vec![twice.clone(), twice]));
     let text = "Each resource must appear at most once.";
-    let once = || Err((ErrorCode::InvalidRequest, text.to_string()));
+    let once = || Err(MetadataError::new(ErrorCode::InvalidRequest, text));
     assert_eq!(results, [once(), once()]);
 }
 
@@ -336,7 +338,7 @@ fn a_lag_is_checked_against_what_the_broker_says() {
     let (results, _) = alter(&mut controller, &request);
     let text =
         "conflict topic config setting min.compaction.lag.ms (100) > max.compaction.lag.ms (50)";
-    assert_eq!(results, [Err((ErrorCode::InvalidConfig, text.into()))]);
+    assert_eq!(results, [Err(MetadataError::new(ErrorCode::InvalidConfig, text))]);
 }
 
 #[test]
@@ -344,8 +346,7 @@ fn too_much_at_once_changes_nothing() {
     let mut controller = with_topics();
     let names: Vec<String> = (0..1001).map(|number| format!("own.{number}=1")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let code =
-        |result: &Result<(), (ErrorCode, String)>| result.as_ref().map_err(|err| err.0).err();
+    let code = |result: &Result<(), MetadataError>| result.as_ref().map_err(|err| err.code).err();
     let (results, log) = alter(&mut controller, &ask(vec![resource(RESOURCE_BROKER, "1", &names)]));
     assert_eq!(code(&results[0]), Some(ErrorCode::InvalidRequest));
     assert!(log.is_empty());
@@ -382,7 +383,7 @@ fn a_setting_of_another_kafka_version_prevents_no_other_change() {
         assert_eq!(changed(&mut controller, kind, "t1", &[other]).len(), 1);
         let request = ask(vec![resource(kind, "t1", &[&format!("{inherited}=2")])]);
         let (results, _) = alter(&mut controller, &request);
-        assert!(matches!(results[..], [Err((ErrorCode::InvalidConfig, _))]));
+        assert!(matches!(results[..], [Err(MetadataError { code: ErrorCode::InvalidConfig, .. })]));
         assert_eq!(changed(&mut controller, kind, "t1", &[&format!("-{inherited}")]).len(), 1);
     }
 }
@@ -417,6 +418,6 @@ fn a_cordon_can_only_be_removed_below_its_metadata_version() {
     controller.append_split(NOW_MS, vec![older.into()], &mut Batches::new());
     let request = ask(vec![resource(RESOURCE_BROKER, "1", &["cordoned.log.dirs=*"])]);
     let (results, _) = alter(&mut controller, &request);
-    assert!(matches!(results[..], [Err((ErrorCode::InvalidConfig, _))]));
+    assert!(matches!(results[..], [Err(MetadataError { code: ErrorCode::InvalidConfig, .. })]));
     assert_eq!(changed(&mut controller, RESOURCE_BROKER, "1", &["-cordoned.log.dirs"]).len(), 1);
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::acls::{Acls, Found};
 use super::principal::Principal;
 use super::resource::{Operation, Resource, ResourceKind};
+use crate::InvalidSetting;
 use crate::defaults::BrokerDefaults;
 
 /// The only value of `authorizer.class.name` that turns authorization on.
@@ -33,12 +34,12 @@ pub struct Authorizer {
 ///
 /// # Errors
 /// A message for the operator, if an entry has no principal type.
-pub fn super_users(text: &str) -> Result<Vec<Principal>, String> {
+pub fn super_users(text: &str) -> Result<Vec<Principal>, InvalidSetting> {
     let parse = |entry: &str| match entry.split_once(':') {
         Some((kind, name)) => {
             Ok(Principal { kind: kind.to_owned().into(), ..Principal::user(name) })
         }
-        None => Err(format!("{entry} is not a principal. Write User:{entry}")),
+        None => Err(InvalidSetting(format!("{entry} is not a principal. Write User:{entry}"))),
     };
     text.split(';').map(str::trim).filter(|entry| !entry.is_empty()).map(parse).collect()
 }

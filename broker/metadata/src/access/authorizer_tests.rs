@@ -174,7 +174,7 @@ fn a_host_is_a_range_only_from_the_metadata_version_that_has_ranges() {
 fn super_users_are_split_at_semicolons_and_need_a_type() {
     let expected = [Principal::user("CN=a,O=b"), Principal::user("x:y")];
     assert_eq!(super_users(" User:CN=a,O=b ;; User:x:y;").unwrap(), expected);
-    assert!(super_users("User:a;b").unwrap_err().contains("User:b"));
+    assert!(super_users("User:a;b").unwrap_err().to_string().contains("User:b"));
 }
 
 #[test]

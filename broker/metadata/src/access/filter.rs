@@ -18,7 +18,7 @@ pub fn check(filter: &DeleteAclsFilter) -> Result<(), MetadataError> {
         && (ANY..=PREFIXED).contains(&filter.pattern_type_filter)
         && (ANY..=ALLOW).contains(&filter.permission_type);
     let text = "The filter has an unknown resource type, pattern type, operation or permission.";
-    if is_known { Ok(()) } else { Err((ErrorCode::InvalidRequest, text.into())) }
+    if is_known { Ok(()) } else { Err(MetadataError::new(ErrorCode::InvalidRequest, text)) }
 }
 
 /// Whether a filter selects an ACL.

@@ -41,11 +41,18 @@ pub struct Applicant {
     pub partitions: BTreeSet<(String, i32)>,
 }
 
+/// Every reason why a broker may not join, each with its remedy.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}. Nothing was touched.", .reasons.join(". Also, "))]
+pub struct NotAdmitted {
+    reasons: Vec<String>,
+}
+
 /// Checks whether the broker may join.
 ///
 /// # Errors
-/// Every reason why it may not, each with its remedy.
-pub fn check(image: &Image, applicant: &Applicant) -> Result<(), String> {
+/// It may not.
+pub fn check(image: &Image, applicant: &Applicant) -> Result<(), NotAdmitted> {
     let reasons = [
         features::unsupported(image),
         zookeeper_migration(image),
@@ -58,11 +65,7 @@ pub fn check(image: &Image, applicant: &Applicant) -> Result<(), String> {
         unknown_broker(image, applicant),
     ];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();
-    if reasons.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("{}. Nothing was touched.", reasons.join(". Also, ")))
-    }
+    if reasons.is_empty() { Ok(()) } else { Err(NotAdmitted { reasons }) }
 }
 
 /// Warns of a cluster that has ACLs while this node has no authorizer. `is_decided` says that the

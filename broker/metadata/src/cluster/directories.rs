@@ -21,7 +21,7 @@ use super::fitness::Fitness;
 use crate::broker_config::MOVE_RATE;
 use crate::image::NO_LEADER;
 use crate::topic_config::ConfigSources;
-use crate::{Image, PartitionImage, TopicPartition, by_topic, names, tiering};
+use crate::{Image, InvalidSetting, PartitionImage, TopicPartition, by_topic, names, tiering};
 
 /// Kafka's id for the directory of a replica that cannot be used.
 pub const DIRECTORY_LOST: Uuid = Uuid(2u128.to_be_bytes());
@@ -67,13 +67,13 @@ pub fn is_cordoned(sources: ConfigSources<'_>, path: &str) -> bool {
 ///
 /// # Errors
 /// A sentence that says what is wrong.
-pub fn check_cordoned(value: &str, log_dirs: &[PathBuf]) -> Result<(), String> {
+pub fn check_cordoned(value: &str, log_dirs: &[PathBuf]) -> Result<(), InvalidSetting> {
     let is_known = |item: &&str| log_dirs.iter().any(|dir| is_same_path(dir, item.as_ref()));
     match items(value).find(|item| !is_known(item)) {
         Some("*") if items(value).count() == 1 => Ok(()),
-        Some(item) => {
-            Err(format!("{CORDONED} must be * or a part of log.dirs, which lacks {item}."))
-        }
+        Some(item) => Err(InvalidSetting(format!(
+            "{CORDONED} must be * or a part of log.dirs, which lacks {item}."
+        ))),
         None => Ok(()),
     }
 }

@@ -69,6 +69,25 @@ pub enum Request {
     Heartbeat(BrokerHeartbeatRequest),
 }
 
+/// Why the broker cannot be a member of this cluster.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RegistrationError {
+    /// The controller has refused the registration, and a retry would not help.
+    #[error("the controller refuses this broker: {0}")]
+    Refused(String),
+    /// Another process has this broker's id.
+    #[error(
+        "node id {id} is in use by another broker{}",
+        .address.as_ref().map_or(String::new(), |address| format!(" at {address}"))
+    )]
+    IdInUse {
+        /// The node id.
+        id: i32,
+        /// The host and port of the other process, if the metadata has them.
+        address: Option<String>,
+    },
+}
+
 /// The state of a broker's registration and heartbeats.
 pub struct Membership {
     registration: BrokerRegistrationRequest,
@@ -278,7 +297,7 @@ impl Membership {
         now_ms: i64,
         image: &Image,
         response: &BrokerRegistrationResponse,
-    ) -> Result<(), String> {
+    ) -> Result<(), RegistrationError> {
         let refusal = match response.error_code {
             ErrorCode::None => {
                 self.epoch = Some(response.broker_epoch);
@@ -297,11 +316,11 @@ impl Membership {
             }
             _ => return Ok(()),
         };
-        Err(format!("the controller refuses this broker: {refusal}"))
+        Err(RegistrationError::Refused(refusal.into()))
     }
 
     /// Another incarnation has a session under this broker's id.
-    fn duplicate(&mut self, now_ms: i64, image: &Image) -> Result<(), String> {
+    fn duplicate(&mut self, now_ms: i64, image: &Image) -> Result<(), RegistrationError> {
         let holder = image.brokers.get(&self.registration.broker_id);
         match now_ms - *self.duplicate_since_ms.get_or_insert(now_ms) {
             ..DUPLICATE_WAIT_MS => Ok(()),
@@ -309,10 +328,10 @@ impl Membership {
         }
     }
 
-    fn id_in_use(&self, holder: Option<&BrokerImage>) -> String {
+    fn id_in_use(&self, holder: Option<&BrokerImage>) -> RegistrationError {
         let endpoint = holder.and_then(|it| it.endpoints.first());
-        let at = endpoint.map_or(String::new(), |it| format!(" at {}:{}", it.host, it.port));
-        format!("node id {} is in use by another broker{at}", self.registration.broker_id)
+        let address = endpoint.map(|it| format!("{}:{}", it.host, it.port));
+        RegistrationError::IdInUse { id: self.registration.broker_id, address }
     }
 
     /// Takes the response to a heartbeat.
@@ -342,7 +361,7 @@ impl Membership {
     ///
     /// # Errors
     /// Another process has taken this broker's id.
-    pub fn observe(&mut self, image: &Image) -> Result<(), String> {
+    pub fn observe(&mut self, image: &Image) -> Result<(), RegistrationError> {
         let holder = image.brokers.get(&self.registration.broker_id);
         let is_newer = |it: &BrokerImage| self.epoch.is_some_and(|epoch| it.epoch > epoch);
         if holder.is_some_and(|it| is_newer(it) && it.incarnation != self.incarnation()) {

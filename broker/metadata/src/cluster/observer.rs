@@ -19,10 +19,10 @@ use ringlog_wire::batch::{Batch, BatchError};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::batches::BATCH_BYTES_MAX;
-use crate::download::{Download, Progress};
+use crate::download::{Download, Progress, SnapshotTooLarge};
 use crate::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
-use crate::snapshot::SnapshotId;
-use crate::{Delta, Fold, Image, Position, snapshot};
+use crate::snapshot::{SnapshotError, SnapshotId};
+use crate::{Delta, Fold, FoldError, Image, Position, snapshot};
 
 /// How many milliseconds the leader may hold a fetch that finds no new records. Kafka's brokers use
 /// the same value.
@@ -60,6 +60,38 @@ enum IdCheck {
     Passed,
     /// The broker's own process is the controller with this id. Its fetches stay anonymous.
     Shared,
+}
+
+/// Why the broker cannot follow the metadata log of this cluster.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum ObserverError {
+    /// A controller has this broker's id.
+    #[error(
+        "node id {0} belongs to a controller: give this broker an id that no controller and no \
+         other broker has (--node-id)"
+    )]
+    IdOfController(i32),
+    /// The controllers do not have this cluster id, which is the broker's.
+    #[error(
+        "the controllers do not belong to cluster {0}, as this broker does: check --join, \
+         --cluster-id and --data-dir"
+    )]
+    OtherCluster(String),
+    /// The leader lacks the committed record at this offset.
+    #[error(
+        "the active controller lacks metadata record {0}, which was committed: the controllers \
+         have lost data"
+    )]
+    LostRecord(i64),
+    /// A record cannot be applied.
+    #[error(transparent)]
+    Fold(#[from] FoldError),
+    /// The snapshot cannot be downloaded.
+    #[error(transparent)]
+    Download(#[from] SnapshotTooLarge),
+    /// The snapshot cannot be read.
+    #[error("the controller's snapshot: {0}")]
+    Snapshot(SnapshotError),
 }
 
 /// The metadata log as far as this broker has fetched it.
@@ -138,7 +170,7 @@ impl Observer {
     pub fn voters_described(
         &mut self,
         response: &DescribeQuorumResponse,
-    ) -> Result<Observed, String> {
+    ) -> Result<Observed, ObserverError> {
         let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
         let voters = quorum.into_iter().flat_map(|it| &it.current_voters);
         self.check_id(voters.map(|voter| voter.replica_id))?;
@@ -152,15 +184,12 @@ impl Observer {
         }
     }
 
-    fn check_id(&self, controllers: impl IntoIterator<Item = i32>) -> Result<(), String> {
+    fn check_id(&self, controllers: impl IntoIterator<Item = i32>) -> Result<(), ObserverError> {
         match controllers
             .into_iter()
             .find(|id| *id == self.node_id && self.id_check != IdCheck::Shared)
         {
-            Some(id) => Err(format!(
-                "node id {id} belongs to a controller: give this broker an id that no controller \
-                 and no other broker has (--node-id)"
-            )),
+            Some(id) => Err(ObserverError::IdOfController(id)),
             None => Ok(()),
         }
     }
@@ -198,15 +227,11 @@ impl Observer {
     ///
     /// # Errors
     /// Why the broker cannot be a member of this cluster, for the operator.
-    pub fn fetched(&mut self, response: &FetchResponse) -> Result<Observed, String> {
+    pub fn fetched(&mut self, response: &FetchResponse) -> Result<Observed, ObserverError> {
         // Once the right cluster is known to exist, an address of another cluster is only skipped.
         let knows_cluster = self.epoch > 0 || self.id_check == IdCheck::Shared;
         if response.error_code == ErrorCode::InconsistentClusterId && !knows_cluster {
-            return Err(format!(
-                "the controllers do not belong to cluster {}, as this broker does: check --join, \
-                 --cluster-id and --data-dir",
-                self.cluster_id()
-            ));
+            return Err(ObserverError::OtherCluster(self.cluster_id()));
         }
         let Some(data) = response.responses.first().and_then(|it| it.partitions.first()) else {
             return Ok(Observed::Refused(response.error_code));
@@ -248,20 +273,16 @@ impl Observer {
         self.high_watermark = self.high_watermark.max(data.high_watermark);
         while self.uncommitted.front().is_some_and(|(last, _)| last.offset < data.high_watermark) {
             let (_, batch) = self.uncommitted.pop_front().expect("just seen");
-            self.fold.apply_batches(&batch).map_err(|error| error.to_string())?;
+            self.fold.apply_batches(&batch)?;
         }
         Ok(Observed::Leader(self.fold.take_delta()))
     }
 
     /// Drops the uncommitted batches after a divergence. Those that the leader has are fetched
     /// again.
-    fn diverged(&mut self) -> Result<Observed, String> {
+    fn diverged(&mut self) -> Result<Observed, ObserverError> {
         if std::mem::take(&mut self.uncommitted).is_empty() {
-            return Err(format!(
-                "the active controller lacks metadata record {}, which was committed: the \
-                 controllers have lost data",
-                self.last_fetched().offset
-            ));
+            return Err(ObserverError::LostRecord(self.last_fetched().offset));
         }
         Ok(Observed::Leader(None))
     }
@@ -294,7 +315,7 @@ impl Observer {
     pub fn snapshot_fetched(
         &mut self,
         response: &FetchSnapshotResponse,
-    ) -> Result<Observed, String> {
+    ) -> Result<Observed, ObserverError> {
         let Some(download) = self.download.take() else { return Ok(Observed::Again) };
         let (id, bytes) = match download.received(response)? {
             Progress::Failed(code) if response.topics.is_empty() => {
@@ -307,8 +328,8 @@ impl Observer {
             }
             Progress::Whole(id, bytes) => (id, bytes),
         };
-        let snapshot = snapshot::decode(&self.cluster_id(), id, &bytes)
-            .map_err(|error| format!("the controller's snapshot: {error}"))?;
+        let snapshot =
+            snapshot::decode(&self.cluster_id(), id, &bytes).map_err(ObserverError::Snapshot)?;
         self.uncommitted.clear();
         Ok(Observed::Leader(self.fold.skip_to(snapshot)))
     }

@@ -25,6 +25,11 @@ const REPEAT_MS: i64 = 300_000;
 /// delay of the first retention check, so a shorter silence has held nothing up.
 const OVERDUE_MS: i64 = 30_000;
 
+/// A line of [`SURVEY_FILE`] is malformed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the line {0:?} cannot be read")]
+pub struct UnreadableLine(String);
+
 /// What the other brokers have answered, in this run or in earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answers {
@@ -37,10 +42,10 @@ impl Answers {
     ///
     /// # Errors
     /// Names the line that cannot be read.
-    pub fn parse(bytes: &[u8]) -> Result<Answers, String> {
+    pub fn parse(bytes: &[u8]) -> Result<Answers, UnreadableLine> {
         let mut answers = Answers::default();
         for line in String::from_utf8_lossy(bytes).lines().filter(|it| !it.starts_with('#')) {
-            answers.parse_line(line).ok_or_else(|| format!("the line {line:?} cannot be read"))?;
+            answers.parse_line(line).ok_or_else(|| UnreadableLine(line.into()))?;
         }
         Ok(answers)
     }

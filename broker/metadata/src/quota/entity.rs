@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use crate::InvalidSetting;
+
 /// The entity type of a principal's name.
 pub const USER: &str = "user";
 /// The entity type of the name that a client gives itself.
@@ -44,16 +46,18 @@ impl Quota {
     ///
     /// # Errors
     /// A message for the user.
-    pub fn check(entity: &Entity, name: &str, value: f64) -> Result<(), String> {
+    pub fn check(entity: &Entity, name: &str, value: f64) -> Result<(), InvalidSetting> {
         let is_for_address = entity.name_of(IP).is_some();
         let suits = |quota: &Quota| (*quota == Quota::Connections) == is_for_address;
         let quotas = Quota::ALL.into_iter().filter(suits);
         let Some(quota) = quotas.clone().find(|quota| quota.name() == name) else {
             let names = quotas.map(Quota::name).collect::<Vec<_>>().join(", ");
-            return Err(format!("Invalid configuration key {name}. This entity takes {names}."));
+            return Err(InvalidSetting(format!(
+                "Invalid configuration key {name}. This entity takes {names}."
+            )));
         };
         if value.is_nan() || value <= 0.0 {
-            return Err(format!("The quota {name} must be greater than 0."));
+            return Err(InvalidSetting(format!("The quota {name} must be greater than 0.")));
         }
         let largest = match quota {
             Quota::Request | Quota::Mutations => return Ok(()),
@@ -61,11 +65,11 @@ impl Quota {
             Quota::Connections => i32::MAX.into(),
         };
         if value > largest as f64 {
-            return Err(format!("The quota {name} must be at most {largest}."));
+            return Err(InvalidSetting(format!("The quota {name} must be at most {largest}.")));
         }
         // Kafka tolerates this much rounding.
         if value.fract() > 1e-6 {
-            return Err(format!("The quota {name} must be a whole number."));
+            return Err(InvalidSetting(format!("The quota {name} must be a whole number.")));
         }
         Ok(())
     }
@@ -113,13 +117,15 @@ impl Entity {
     ///
     /// # Errors
     /// A message for the user.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), InvalidSetting> {
         let kinds: Vec<&str> = self.parts().map(|part| part.0).collect();
         if !matches!(kinds[..], [USER | CLIENT_ID | IP] | [CLIENT_ID, USER]) {
-            return Err("A quota is set for a user, a client-id, both of these, or an ip.".into());
+            return Err(InvalidSetting(
+                "A quota is set for a user, a client-id, both of these, or an ip.".into(),
+            ));
         }
         match self.parts().find(|part| part.1 == Some("")) {
-            Some((kind, _)) => Err(format!("The name of the {kind} is empty.")),
+            Some((kind, _)) => Err(InvalidSetting(format!("The name of the {kind} is empty."))),
             None => Ok(()),
         }
     }

@@ -62,7 +62,7 @@ impl Mutations {
         if current.may_refuse && current.bucket.wait_ms(current.now_ms) > 0 {
             current.has_refused.store(true, Ordering::Relaxed);
             let text = "The client has exceeded its quota controller_mutation_rate.";
-            return Err((ErrorCode::ThrottlingQuotaExceeded, text.into()));
+            return Err(MetadataError::new(ErrorCode::ThrottlingQuotaExceeded, text));
         }
         current.bucket.record(current.now_ms, partitions as u64);
         Ok(())

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use crate::image::Image;
 use crate::topic_config::{ConfigSources, SETTINGS, find};
-use crate::{tiering, topic_config};
+use crate::{InvalidSetting, tiering, topic_config};
 
-fn check(configs: &BTreeMap<&str, &str>) -> Result<(), String> {
+fn check(configs: &BTreeMap<&str, &str>) -> Result<(), InvalidSetting> {
     let image = Image::new("cluster");
     let statics = BTreeMap::new();
     topic_config::check(ConfigSources { image: &image, statics: &statics, node_id: 1 }, configs)
 }
 
-fn one(name: &str, value: &str) -> Result<(), String> {
+fn one(name: &str, value: &str) -> Result<(), InvalidSetting> {
     check(&[(name, value)].into())
 }
 
@@ -75,11 +75,11 @@ fn what_kafka_refuses() {
         ("ringlog.durability", "never", "String must be one of: written, synced".into()),
     ] {
         let text = format!("Invalid value {value} for configuration {name}: {why}");
-        assert_eq!(one(name, value), Err(text));
+        assert_eq!(one(name, value), Err(InvalidSetting(text)));
     }
     let text = "Configuration 'cleanup.policy' values must not be empty.";
     for value in ["delete,", ",delete", "delete,,compact"] {
-        assert_eq!(one("cleanup.policy", value), Err(text.into()), "{value}");
+        assert_eq!(one("cleanup.policy", value), Err(InvalidSetting(text.into())), "{value}");
     }
     let name = "leader.replication.throttled.replicas";
     let form = "must be the literal '*' or a list of replicas in the following format: \
@@ -88,7 +88,7 @@ fn what_kafka_refuses() {
         [("x", "[x]"), ("1:1,2", "[1:1, 2]"), ("*,1:1", "[*, 1:1]"), ("a:1", "[a:1]")]
     {
         let text = format!("Invalid value {list} for configuration {name}: {name} {form}");
-        assert_eq!(one(name, value), Err(text));
+        assert_eq!(one(name, value), Err(InvalidSetting(text)));
     }
     let long = "9".repeat(32_768);
     assert!(one("retention.ms", &long).is_err_and(|text| text.contains("32767 bytes")));
@@ -99,13 +99,13 @@ fn settings_that_depend_on_each_other() {
     let text =
         "conflict topic config setting min.compaction.lag.ms (9) > max.compaction.lag.ms (5)";
     let both = [("min.compaction.lag.ms", "9"), ("max.compaction.lag.ms", "5")].into();
-    assert_eq!(check(&both), Err(text.into()));
+    assert_eq!(check(&both), Err(InvalidSetting(text.into())));
     let text = "Tiered Storage functionality is disabled in the broker. Topic cannot be \
                 configured with remote log storage.";
-    assert_eq!(one("remote.storage.enable", "true"), Err(text.into()));
+    assert_eq!(one("remote.storage.enable", "true"), Err(InvalidSetting(text.into())));
     assert_eq!(
         check(&[("zzz", "1"), ("aaa", "1")].into()),
-        Err("Unknown topic config name: aaa".into())
+        Err(InvalidSetting("Unknown topic config name: aaa".into()))
     );
 }
 
@@ -128,7 +128,9 @@ fn the_settings_of_a_tiered_topic() {
         let mut configs = BTreeMap::from([("remote.storage.enable", "true")]);
         configs.extend(settings.split(' ').filter_map(|setting| setting.split_once('=')));
         match (topic_config::check(sources, &configs), refusal) {
-            (Err(text), Some(words)) => assert!(text.contains(words), "{settings}: {text}"),
+            (Err(InvalidSetting(text)), Some(words)) => {
+                assert!(text.contains(words), "{settings}: {text}")
+            }
             (result, _) => assert!(result.is_ok() && refusal.is_none(), "{settings}: {result:?}"),
         }
     }

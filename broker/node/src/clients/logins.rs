@@ -85,7 +85,7 @@ impl Logins {
 }
 
 fn record(cx: &mut Context<'_>, login: &Login, peer: SocketAddr, event: &Event) {
-    record_login(event, (&login.settings().listener, peer.ip()), &cx.shared.status, cx.lines);
+    record_login(event, &login.settings().listener, peer.ip(), &cx.shared.status, cx.lines);
 }
 
 impl Clients {

@@ -95,7 +95,7 @@ impl Follower {
         };
         match receiving.received(cx, followed, conn, bytes) {
             Ok(pushes) => link.heard(cx.core.now(), pushes > 0),
-            Err(fault) => link.abort(cx.core, Some(fault)),
+            Err(fault) => link.abort(cx.core, Some(fault.to_string())),
         }
     }
 

@@ -11,7 +11,9 @@ use ringlog_shard::ConnId;
 use ringlog_shard::buf::Landing;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::Run;
-use ringlog_wire::link::{self, ENTRIES_MAX, Push, PushDecoder, Report, StreamId, Terms};
+use ringlog_wire::link::{
+    self, ENTRIES_MAX, LinkError, Push, PushDecoder, Report, StreamId, Terms,
+};
 
 use super::followed::{
     Followed, Records, following, partition_bytes_max, throttled_rate, window_bytes,
@@ -24,6 +26,17 @@ const KEEPALIVE_MAX: Duration = Duration::from_millis(500);
 
 /// The largest capacity in bytes that the buffer for incomplete records keeps between pushes.
 const BUFFER_KEPT_MAX: usize = 1 << 20;
+
+/// What a leader has done wrong on a peer link.
+#[derive(Debug, thiserror::Error)]
+pub enum BadPush {
+    #[error(transparent)]
+    Malformed(#[from] LinkError),
+    #[error("it pushed offset {found} in place of {expected}")]
+    Offset { found: i64, expected: i64 },
+    #[error("it reported a divergence at a negative epoch or offset")]
+    NegativeDivergence,
+}
 
 struct Arriving {
     stream: StreamId,
@@ -102,14 +115,13 @@ impl Receiving {
         followed: &mut Followed,
         conn: ConnId,
         mut input: &[u8],
-    ) -> Result<usize, String> {
+    ) -> Result<usize, BadPush> {
         let mut pushes = 0;
         loop {
             if !self.take_records(cx, followed, conn, &mut input) {
                 return Ok(pushes);
             }
-            let Some(push) = self.decoder.next(&mut input).map_err(|error| error.to_string())?
-            else {
+            let Some(push) = self.decoder.next(&mut input)? else {
                 return Ok(pushes);
             };
             self.apply(cx, followed, push)?;
@@ -197,7 +209,7 @@ impl Receiving {
         cx: &mut Context<'_>,
         followed: &mut Followed,
         push: Push,
-    ) -> Result<(), String> {
+    ) -> Result<(), BadPush> {
         let (Push::Records { stream, .. }
         | Push::Diverged { stream, .. }
         | Push::Refused { stream, .. }) = push
@@ -211,7 +223,7 @@ impl Receiving {
         let Some(position) = self.position(cx, followed, stream) else { return Ok(()) };
         match push {
             Push::Records { from, .. } if from != position.offset => {
-                return Err(format!("it pushed offset {from} in place of {}", position.offset));
+                return Err(BadPush::Offset { found: from, expected: position.offset });
             }
             Push::Records { bytes, high_watermark, log_start, wants_confirmation, .. } => {
                 followed
@@ -225,7 +237,7 @@ impl Receiving {
                 return Ok(());
             }
             Push::Diverged { epoch, end_offset, .. } if epoch < 0 || end_offset < 0 => {
-                return Err("it reported a divergence at a negative epoch or offset".into());
+                return Err(BadPush::NegativeDivergence);
             }
             Push::Diverged { epoch, end_offset, .. } => {
                 followed.diverged(cx, of, epoch, end_offset)

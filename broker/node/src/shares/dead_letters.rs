@@ -17,7 +17,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::batch::end_offset;
 
-use super::hosted::{Hosted, Mail};
+use super::hosted::{Hosted, Mail, MailError};
 use super::partitions::SharePartitions;
 use crate::context::Context;
 use crate::files::read::READ_BYTES_MAX;
@@ -48,9 +48,9 @@ pub struct Post {
 
 enum Creation {
     Asked,
-    /// The controller has answered. The text says why the topic is still missing.
+    /// The controller has answered. `refusal` says why it has not created the topic.
     Ended {
-        why: String,
+        refusal: Option<String>,
         is_told: bool,
     },
 }
@@ -81,14 +81,14 @@ impl Post {
         cx: &mut Context<'_>,
         hosted: &mut Hosted,
         fetches: &mut Fetches,
-    ) -> Result<Mail, String> {
+    ) -> Result<Mail, MailError> {
         let due = hosted.letters(cx, LETTERS_MAX);
         let Some(mut all) = due.filter(|all| !all.is_empty()) else { return Ok(Mail::Idle) };
         let group = hosted.name.group.to_string();
         let partition = hosted.name.partition;
         let mailbox = match dead_letters::route(cx.world.config_sources(), &group, partition) {
             Route::To(mailbox) => mailbox,
-            Route::Blocked(why) => return Err(why),
+            Route::Blocked(why) => return Err(MailError::Blocked(why)),
             Route::Create(topic) => return Err(self.create(cx, topic)),
             Route::None => {
                 hosted.call(cx, |machine, _| machine.give_up_letters());
@@ -101,7 +101,7 @@ impl Post {
             Some(Vec::new())
         };
         let Some(originals) = originals else { return Ok(Mail::Reading) };
-        let topic = cx.world.topics.with_id(hosted.name.topic).ok_or("the topic is gone")?;
+        let topic = cx.world.topics.with_id(hosted.name.topic).ok_or(MailError::TopicGone)?;
         let letters = Letters {
             group,
             topic: topic.name.name.to_string(),
@@ -121,26 +121,25 @@ impl Post {
     }
 
     /// Asks the controller for a topic, unless that is under way. Returns why the letters wait.
-    fn create(&mut self, cx: &mut Context<'_>, topic: CreatableTopic) -> String {
+    fn create(&mut self, cx: &mut Context<'_>, topic: CreatableTopic) -> MailError {
         let name = topic.name.clone();
         match self.creations.get(&name) {
-            Some(Creation::Ended { why, .. }) => return format!("the topic {name} {why}"),
-            Some(Creation::Asked) => {}
+            Some(Creation::Ended { refusal: Some(why), .. }) => {
+                return MailError::NotCreated { topic: name, why: why.clone() };
+            }
+            Some(Creation::Asked | Creation::Ended { refusal: None, .. }) => {}
             None => {
                 self.creations.insert(name.clone(), Creation::Asked);
                 cx.emit(ShareEvent::CreateDeadLetterTopic(topic));
             }
         }
-        format!("the topic {name} is being created")
+        MailError::Creating { topic: name }
     }
 
     /// The controller has answered the request for this topic.
     pub fn created(&mut self, topic: String, result: Result<Vec<u8>, Failure>) {
-        let why = match forward::not_created(vec![topic.clone()], result).pop() {
-            Some((_, why)) => format!("cannot be created: {why}"),
-            None => "is being created".into(),
-        };
-        self.creations.insert(topic, Creation::Ended { why, is_told: false });
+        let refusal = forward::not_created(vec![topic.clone()], result).pop().map(|(_, why)| why);
+        self.creations.insert(topic, Creation::Ended { refusal, is_told: false });
     }
 
     /// Forgets the controller's answers after a whole tick, so that a creation is tried again.
@@ -177,7 +176,11 @@ impl Post {
         let Some(Parcel { mailbox, offsets }) = self.parcels.remove(&key) else { return };
         let result = match error {
             ErrorCode::None => Ok(offsets),
-            _ => Err(format!("{}-{} answers {error}", mailbox.name, mailbox.of.index)),
+            _ => Err(MailError::Write {
+                topic: mailbox.name.to_string(),
+                index: mailbox.of.index,
+                error,
+            }),
         };
         partitions.letters_written(cx, key, result);
         cx.emit(ShareEvent::DeadLettersDue);
@@ -191,7 +194,7 @@ fn originals(
     hosted: &mut Hosted,
     fetches: &mut Fetches,
     all: &mut Vec<Letter>,
-) -> Result<Option<Vec<Slice>>, String> {
+) -> Result<Option<Vec<Slice>>, MailError> {
     let log_start = cx.logs.get(hosted.slot).map_or(0, |it| it.partition.earliest_offset());
     if all[0].offset < log_start {
         all.retain(|letter| letter.offset < log_start);
@@ -203,8 +206,8 @@ fn originals(
     };
     match end_offset(fetched.slices.iter().map(|slice| &slice[..])).filter(|end| *end > from) {
         Some(end) => all.retain(|letter| letter.offset < end),
-        None if fetched.error.is_none() => return Err("the records cannot be read yet".into()),
-        None => return Err(format!("the records cannot be read: {}", fetched.error)),
+        None if fetched.error.is_none() => return Err(MailError::NotReadableYet),
+        None => return Err(MailError::Read(fetched.error)),
     }
     Ok(Some(fetched.slices.into_iter().collect()))
 }

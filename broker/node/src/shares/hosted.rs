@@ -101,6 +101,26 @@ pub enum DiskRead {
     Done { offsets: Range<i64>, fetched: Box<Fetched>, is_used: bool },
 }
 
+/// Why a share partition's dead letters have to wait.
+#[derive(Debug, thiserror::Error)]
+pub enum MailError {
+    /// The settings do not allow the delivery, for this reason.
+    #[error("{0}")]
+    Blocked(String),
+    #[error("the topic {topic} is being created")]
+    Creating { topic: String },
+    #[error("the topic {topic} cannot be created: {why}")]
+    NotCreated { topic: String, why: String },
+    #[error("the topic is gone")]
+    TopicGone,
+    #[error("the records cannot be read yet")]
+    NotReadableYet,
+    #[error("the records cannot be read: {0}")]
+    Read(ErrorCode),
+    #[error("{topic}-{index} answers {error}")]
+    Write { topic: String, index: i32, error: ErrorCode },
+}
+
 /// How far a share partition is with its dead letters.
 pub enum Mail {
     /// No letter is due.
@@ -109,8 +129,8 @@ pub enum Mail {
     Busy,
     /// It waits for the disk, for records to copy.
     Reading,
-    /// It tries again at the next tick. The text says what has failed.
-    Paused(String),
+    /// It tries again at the next tick.
+    Paused(MailError),
 }
 
 /// One share partition.
@@ -398,7 +418,7 @@ impl Hosted {
             Mail::Idle | Mail::Reading => {}
             Mail::Paused(why) => {
                 let ticks = self.mail_trouble.take().map_or(0, |(_, ticks)| ticks);
-                self.mail_trouble = Some((why, ticks.saturating_add(1)));
+                self.mail_trouble = Some((why.to_string(), ticks.saturating_add(1)));
             }
         }
     }

@@ -24,7 +24,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 use rustc_hash::FxHashMap;
 
-use super::hosted::{BROKEN, DiskRead, EntryId, Hosted, Mail, Stage};
+use super::hosted::{BROKEN, DiskRead, EntryId, Hosted, Mail, MailError, Stage};
 use super::memory::Holders;
 use crate::context::Context;
 use crate::message::event::ShareEvent;
@@ -194,7 +194,7 @@ impl SharePartitions {
         &mut self,
         cx: &mut Context<'_>,
         key: SharePartitionKey,
-        result: Result<Vec<i64>, String>,
+        result: Result<Vec<i64>, MailError>,
     ) {
         self.tally.dead_lettered += result.as_ref().map_or(0, Vec::len) as u64;
         let Some(hosted) = self.all.get_mut(key) else { return };

@@ -21,6 +21,11 @@ use super::{Identity, Step};
 /// The private file that lists the directories of a broker that has several.
 pub const DIRECTORIES: &str = "ringlog.directories";
 
+/// A line in the list of log directories is not an id with a path.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("malformed line {0:?}")]
+pub struct MalformedLine(String);
+
 /// One line of [`DIRECTORIES`]. The first line is the directory that has the broker's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
@@ -35,12 +40,12 @@ impl Listed {
     ///
     /// # Errors
     /// The line that is malformed.
-    pub fn parse(bytes: &[u8]) -> Result<Vec<Listed>, String> {
+    pub fn parse(bytes: &[u8]) -> Result<Vec<Listed>, MalformedLine> {
         let parse = |line: &str| {
             let (id, path) = line.split_once(' ')?;
             Some(Listed { id: id.parse().ok()?, path: path.into() })
         };
-        let or_error = |line| parse(line).ok_or_else(|| format!("malformed line {line:?}"));
+        let or_error = |line: &str| parse(line).ok_or_else(|| MalformedLine(line.into()));
         String::from_utf8_lossy(bytes).lines().map(or_error).collect()
     }
 

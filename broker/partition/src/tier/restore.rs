@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::features;
 use ringlog_metadata::image::{QuorumImage, Voter};
 use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
 use ringlog_metadata::{
     BrokerImage, Fold, Image, Position, TopicImage, TopicPartition, bootstrap, tiering,
 };
+use ringlog_metadata::{FoldError, features};
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use ringlog_wire::records::group::{GroupRecord, OffsetCommitKey, OffsetCommitValue};
@@ -81,13 +81,29 @@ pub fn fence_backup(head: Head, body: Vec<u8>, generation: u32) -> Backup {
     Backup::new(Head { stamp, origin: Vec::new(), ..head }, body)
 }
 
+/// Why a new cluster cannot begin with a backup's metadata.
+#[derive(Debug, thiserror::Error)]
+pub enum SeedError {
+    /// The metadata lacks the cluster's first records.
+    #[error("it has no metadata.version")]
+    NoVersion,
+    /// The cluster has features that this build lacks, as [`features::unsupported`] explains.
+    #[error("{0}")]
+    Features(String),
+    /// A record cannot be applied.
+    #[error(transparent)]
+    Fold(#[from] FoldError),
+}
+
 /// The metadata with which the new cluster begins.
 ///
 /// # Errors
 /// Ringlog's controller cannot take over the `old` metadata.
-pub fn seed(old: &Image, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<Image, String> {
-    old.metadata_version().ok_or("it has no metadata.version")?;
-    features::unsupported(old).map_or(Ok(()), Err)?;
+pub fn seed(old: &Image, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<Image, SeedError> {
+    old.metadata_version().ok_or(SeedError::NoVersion)?;
+    if let Some(why) = features::unsupported(old) {
+        return Err(SeedError::Features(why));
+    }
     let mut fold = Fold::new(old.clone());
     let partitions = old.topics_by_name().flat_map(|topic| {
         (0..partition_count(old, remote_logs, topic)).map(move |index| (topic, index))
@@ -96,7 +112,7 @@ pub fn seed(old: &Image, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<I
         let record = MetadataRecord::Partition(partition(topic, index, remote_logs, new, number));
         let applied = fold.staged().applied;
         let at = Position { offset: applied.offset + 1, ..applied };
-        fold.apply(&record, at).map_err(|error| error.to_string())?;
+        fold.apply(&record, at)?;
     }
     let skipped = PRODUCER_IDS_SKIPPED.saturating_mul(new.generation.into());
     let mut image = fold.published().clone();

@@ -83,9 +83,8 @@ impl Survey<'_> {
     pub fn run(&self) -> anyhow::Result<Found> {
         let (metadata, old) = self.update(METADATA_KEY, |bytes| self.metadata(bytes))?;
         let refused = || format!("`{METADATA_KEY}` cannot be restored");
-        let defaults = backup::settings::defaults_to_restore(&old, self.statics)
-            .map_err(anyhow::Error::msg)
-            .with_context(refused)?;
+        let defaults =
+            backup::settings::defaults_to_restore(&old, self.statics).with_context(refused)?;
         let topics = contents::topics(self.store).map_err(cannot_list)?;
         let listed =
             in_parallel(&topics, |id| contents::partitions(self.store, *id).map_err(cannot_list))?;
@@ -100,9 +99,7 @@ impl Survey<'_> {
         let vanished = held.iter().flat_map(|it| it.vanished.clone()).collect();
         let remote_logs: RemoteLogs =
             held.into_iter().filter_map(|it| Some((it.of, it.remote_log?))).collect();
-        let mut seed = restore::seed(&old, &remote_logs, self.new)
-            .map_err(anyhow::Error::msg)
-            .with_context(refused)?;
+        let mut seed = restore::seed(&old, &remote_logs, self.new).with_context(refused)?;
         backup::settings::restore(&mut seed, &defaults);
         let mut indexes = contents::offset_backups(self.store).map_err(cannot_list)?;
         if let Some(topic) = seed.topic_named(OFFSETS_TOPIC) {

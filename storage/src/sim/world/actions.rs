@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Result, bail};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
 use super::model::Expected;
-use super::{Outcome, TROUBLES, World};
+use super::{TROUBLES, World};
 use crate::ops::CHUNK_SIZES;
 use crate::producer::{Origin, ProducerError, sequence_after};
 use crate::sim::{Crash, Fault, FaultPoint, Random, SimChunk, SimMemory};
@@ -51,7 +52,7 @@ impl Sender {
 
 impl World {
     /// Performs one random action.
-    pub(super) fn act(&mut self) -> Outcome<()> {
+    pub(super) fn act(&mut self) -> Result<()> {
         self.now_ms += self.random.pick(&[0, 1, 20, 200]);
         match self.random.below(100) {
             0..8 => {
@@ -109,7 +110,7 @@ impl World {
         self.log().reconfigure(config);
     }
 
-    fn trouble(&mut self) -> Outcome<()> {
+    fn trouble(&mut self) -> Result<()> {
         let crash = self.random.pick(&[Crash::Process, Crash::Power]);
         match self.random.below(10) {
             0..3 => self.crash(crash),
@@ -191,7 +192,7 @@ impl World {
     }
 
     /// Reopens a failed log after a random number of actions.
-    fn recover(&mut self) -> Outcome<()> {
+    fn recover(&mut self) -> Result<()> {
         let failed = self.log.as_ref().is_some_and(|log| log.is_failed());
         if failed && self.random.chance(1, 4) {
             while self.disk.in_flight() > 0 && self.random.chance(3, 4) {
@@ -205,7 +206,7 @@ impl World {
         Ok(())
     }
 
-    fn append(&mut self) -> Outcome<()> {
+    fn append(&mut self) -> Result<()> {
         let Some((sender, epoch, first, bytes)) = self.draw_batch() else {
             let bytes = self.batch(BatchOptions::default());
             return self.offer(&bytes, Origin::Client).map(drop);
@@ -272,7 +273,7 @@ impl World {
     }
 
     /// Appends a marker for a sender, either a valid one or one with a stale epoch.
-    fn end_transaction(&mut self) -> Outcome<()> {
+    fn end_transaction(&mut self) -> Result<()> {
         let at = self.random.index(self.senders.len());
         let Sender { id: producer_id, epoch, .. } = self.senders[at];
         let known = self.model.producers.known.get(&producer_id);
@@ -311,7 +312,7 @@ impl World {
                 if kept.header.base_offset == appended.base_offset {
                     Ok(())
                 } else {
-                    Err(format!("marker appended at {}", appended.base_offset))
+                    bail!("marker appended at {}", appended.base_offset)
                 }
             }
             (Err(AppendError::Producer(ProducerError::InvalidEpoch { .. })), Expected::Fenced) => {
@@ -322,14 +323,14 @@ impl World {
                 Expected::CoordinatorFenced,
             ) => Ok(()),
             (answer, expected) => {
-                Err(format!("transactions: {marker:?}: {answer:?} instead of {expected:?}"))
+                bail!("transactions: {marker:?}: {answer:?} instead of {expected:?}")
             }
         }
     }
 
     /// Appends a batch and compares the result with the model. Returns whether the batch was
     /// appended, or `None` if the log has failed, has no memory, or finds the batch too large.
-    fn offer(&mut self, bytes: &[u8], origin: Origin) -> Outcome<Option<bool>> {
+    fn offer(&mut self, bytes: &[u8], origin: Origin) -> Result<Option<bool>> {
         let (batch, _) = Batch::parse(bytes).expect("built here");
         let header = *batch.header();
         let epoch = self.model.epoch;
@@ -375,7 +376,7 @@ impl World {
                 let wanted = (kept.base_offset, kept.last_offset());
                 let found = (appended.base_offset, appended.last_offset);
                 if wanted != found {
-                    return Err(format!("appended at {found:?}, not at {wanted:?}"));
+                    bail!("appended at {found:?}, not at {wanted:?}");
                 }
                 Ok(Some(true))
             }
@@ -399,7 +400,7 @@ impl World {
             ) => Ok(Some(false)),
             (answer, expected) => {
                 let what = format!("producer {id} epoch {} first {first}", header.producer_epoch);
-                Err(format!("producer_state: {what}: {answer:?} instead of {expected:?}"))
+                bail!("producer_state: {what}: {answer:?} instead of {expected:?}")
             }
         }
     }
@@ -450,7 +451,7 @@ impl World {
         }
     }
 
-    fn truncate(&mut self) -> Outcome<()> {
+    fn truncate(&mut self) -> Result<()> {
         self.drain()?;
         if self.log().is_failed() || self.model.batches.is_empty() {
             return Ok(());

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use anyhow::{Result, anyhow, bail};
+
 use super::model::{Kept, rebuilt};
-use super::{DIR, Outcome, World};
+use super::{DIR, World};
 use crate::epochs::EpochCache;
 use crate::index::{OffsetIndex, TimeIndex};
 use crate::producer::{ProducerEntry, ProducerTable};
@@ -17,16 +19,16 @@ const READ_STEPS_MAX: usize = 100;
 
 impl World {
     /// Checks that a reopened log holds all guaranteed batches and none that was never appended.
-    pub(super) fn check_opened(&mut self) -> Outcome<()> {
+    pub(super) fn check_opened(&mut self) -> Result<()> {
         let log = self.log.as_ref().expect("the log is open");
         let end = log.end_offset();
         let promised = if self.clean { self.model.end() } else { self.model.written };
         if end < promised {
-            return Err(format!("lost_ack: ends at {end}, {promised} was promised"));
+            bail!("lost_ack: ends at {end}, {promised} was promised");
         }
         let first = self.bases().first().copied().unwrap_or(0);
         if first > self.model.retired.max(self.model.base) {
-            return Err(format!("retired: begins at {first}, not at {}", self.model.retired));
+            bail!("retired: begins at {first}, not at {}", self.model.retired);
         }
         // The log starts at its first segment if the checkpointed start offset is older.
         self.log_start = self.log_start.max(first);
@@ -35,10 +37,10 @@ impl World {
             self.model.begin_anew(end);
         }
         if end > self.model.end() || !self.model.is_boundary(end) {
-            return Err(format!("invented: ends at {end}, appended up to {}", self.model.end()));
+            bail!("invented: ends at {end}, appended up to {}", self.model.end());
         }
         if log.log_start_offset() != self.log_start {
-            return Err(format!("starts at {}, not {}", log.log_start_offset(), self.log_start));
+            bail!("starts at {}, not {}", log.log_start_offset(), self.log_start);
         }
         self.model.cut(end);
         self.model.log_start = self.log_start;
@@ -54,7 +56,7 @@ impl World {
     }
 
     /// Checks that the segment files hold the model's batches.
-    fn check_files(&self) -> Outcome<()> {
+    fn check_files(&self) -> Result<()> {
         let bases = self.bases();
         for (at, &base) in bases.iter().enumerate() {
             let next = bases.get(at + 1).copied().unwrap_or(i64::MAX);
@@ -65,14 +67,14 @@ impl World {
             if found.get(..expected.len()) != Some(&expected) {
                 let same = found.iter().zip(&expected).take_while(|(a, b)| a == b).count();
                 let sizes = format!("{} of {}", found.len(), expected.len());
-                return Err(format!("content: segment {base} differs at {same} ({sizes} bytes)"));
+                bail!("content: segment {base} differs at {same} ({sizes} bytes)");
             }
         }
         let first = bases.first().copied().unwrap_or(0);
         let needed = |kept: &&Kept| kept.header.last_offset() >= self.model.retired;
         match self.model.batches.iter().find(needed) {
-            Some(kept) if kept.header.base_offset < first => Err(format!("begins at {first}")),
-            Some(_) if bases.is_empty() => Err("no segment is left".into()),
+            Some(kept) if kept.header.base_offset < first => bail!("begins at {first}"),
+            Some(_) if bases.is_empty() => bail!("no segment is left"),
             _ => Ok(()),
         }
     }
@@ -86,20 +88,21 @@ impl World {
         self.disk.files().into_iter().filter_map(base).collect()
     }
 
-    fn check_producers(&self) -> Outcome<()> {
+    fn check_producers(&self) -> Result<()> {
         let table = self.log.as_ref().expect("the log is open").producers();
         let known = &self.model.producers.known;
         if table.count() != known.len() {
             let found = table.count();
             let wanted = known.len();
-            return Err(format!("producer_state: {found} producers, not {wanted}"));
+            bail!("producer_state: {found} producers, not {wanted}");
         }
         for (id, known) in known {
-            let entry = table.get(*id).ok_or(format!("producer_state: {id} is forgotten"))?;
+            let entry =
+                table.get(*id).ok_or_else(|| anyhow!("producer_state: {id} is forgotten"))?;
             let found = entry.batches();
             let is_whole = self.clean && self.damaged.is_empty();
             if is_whole && self.remembered.get(id) != Some(&found.len()) {
-                return Err(format!("producer_state: {id} has {entry:?} after a clean stop"));
+                bail!("producer_state: {id} has {entry:?} after a clean stop");
             }
             let same = found.len() <= known.window.len()
                 && found.is_empty() == known.window.is_empty()
@@ -109,7 +112,7 @@ impl World {
                             == (sent.base_offset, sent.last_offset)
                 });
             if !same || state_of(entry) != (known.epoch, known.coordinator_epoch, known.open) {
-                return Err(format!("producer_state: {id} has {entry:?}, not {known:?}"));
+                bail!("producer_state: {id} has {entry:?}, not {known:?}");
             }
         }
         let open: Vec<_> = table.open_transactions().map(|(first, _)| first).collect();
@@ -118,12 +121,12 @@ impl World {
         if open == wanted {
             Ok(())
         } else {
-            Err(format!("transactions: {open:?} are open, not {wanted:?}"))
+            bail!("transactions: {open:?} are open, not {wanted:?}")
         }
     }
 
     /// Checks the last stable offset, with the written offset and the end offset as high watermark.
-    pub(super) fn check_stable(&mut self) -> Outcome<()> {
+    pub(super) fn check_stable(&mut self) -> Result<()> {
         let Some(log) = self.log.as_mut() else { return Ok(()) };
         let written = log.written_offset();
         let end = log.end_offset();
@@ -131,7 +134,7 @@ impl World {
             let found = log.last_stable_offset(high_watermark);
             let wanted = self.model.last_stable(high_watermark);
             if found != wanted {
-                return Err(format!("stable: {found}, not {wanted}, below {high_watermark}"));
+                bail!("stable: {found}, not {wanted}, below {high_watermark}");
             }
         }
         log.replicated(written);
@@ -140,7 +143,7 @@ impl World {
     }
 
     /// Checks the aborted transactions that the log reports for a random range.
-    pub(super) fn look_up_aborted(&mut self) -> Outcome<()> {
+    pub(super) fn look_up_aborted(&mut self) -> Result<()> {
         let start = self.model.log_start;
         let end = self.model.end();
         let from = start + self.random.below((end - start + 1) as u64) as i64;
@@ -148,19 +151,19 @@ impl World {
         self.check_aborted(from, upto)
     }
 
-    fn check_aborted(&mut self, from: i64, upto: i64) -> Outcome<()> {
+    fn check_aborted(&mut self, from: i64, upto: i64) -> Result<()> {
         let what = format!("aborted in {from}..{upto}");
         let log = self.log.as_mut().expect("the log is open");
         let mut search = AbortedSearch::new(from, upto);
         loop {
             let plan =
-                log.find_aborted(&mut search).map_err(|error| format!("{what}: {error:?}"))?;
+                log.find_aborted(&mut search).map_err(|error| anyhow!("{what}: {error:?}"))?;
             let Some(plan) = plan else { break };
             let bytes = self.disk.content(&Path::new(DIR).join(&plan.path)).unwrap_or_default();
             match log.load_aborted(&mut search, &plan, bytes) {
                 Ok(true) => break,
                 Ok(false) => {}
-                Err(error) => return Err(format!("{what}: {error:?}, {plan:?}")),
+                Err(error) => bail!("{what}: {error:?}, {plan:?}"),
             }
         }
         // A transaction that ends later may begin in the range, but no consumer gets its records.
@@ -170,22 +173,22 @@ impl World {
             self.model.producers.aborted.iter().filter(overlaps).copied().collect();
         let found = search.found();
         if upto <= stable && found != wanted {
-            return Err(format!("{what}: {found:?}, not {wanted:?}"));
+            bail!("{what}: {found:?}, not {wanted:?}");
         }
         if found.iter().all(|txn| wanted.contains(txn)) {
             Ok(())
         } else {
-            Err(format!("{what}: {found:?} instead of {wanted:?}"))
+            bail!("{what}: {found:?} instead of {wanted:?}")
         }
     }
 
-    fn check_epochs(&self) -> Outcome<()> {
+    fn check_epochs(&self) -> Result<()> {
         let epochs = self.log.as_ref().expect("the log is open").epochs();
         epochs_match(epochs, &self.model.batches, self.model.log_start)
     }
 
     /// Reads a random range and compares it with the model.
-    pub(super) fn read(&mut self) -> Outcome<()> {
+    pub(super) fn read(&mut self) -> Result<()> {
         if self.log().is_failed() {
             return Ok(()); // a flush that failed may have lost what was written
         }
@@ -199,7 +202,7 @@ impl World {
     }
 
     /// Reads a range to its end, and compares the bytes with the model.
-    fn read_range(&mut self, from: i64, upto: i64, max: usize, min_one: bool) -> Outcome<()> {
+    fn read_range(&mut self, from: i64, upto: i64, max: usize, min_one: bool) -> Result<()> {
         let mut next = from;
         for _ in 0..self.model.batches.len() + 1 {
             self.figures.reads += 1;
@@ -217,24 +220,24 @@ impl World {
                     break;
                 }
                 if !found[at..].starts_with(&kept.bytes) {
-                    return Err(format!("{what}: wrong bytes for {}", kept.header.base_offset));
+                    bail!("{what}: wrong bytes for {}", kept.header.base_offset);
                 }
                 at += kept.bytes.len();
                 end = kept.header.next_offset();
             }
             if at < found.len() {
-                return Err(format!("{what}: {} bytes too many", found.len() - at));
+                bail!("{what}: {} bytes too many", found.len() - at);
             }
             if at > max && !(min_one && self.model.batches[first].bytes.len() == at) {
-                return Err(format!("{what}: {at} bytes"));
+                bail!("{what}: {at} bytes");
             }
             if at == 0 {
                 let nothing_fits = next_size == 0 || (next_size > max && !min_one);
-                return if nothing_fits { Ok(()) } else { Err(format!("{what}: nothing")) };
+                return if nothing_fits { Ok(()) } else { bail!("{what}: nothing") };
             }
             next = end;
         }
-        Err("a read never ends".into())
+        bail!("a read never ends")
     }
 
     fn read_once(
@@ -243,7 +246,7 @@ impl World {
         upto: i64,
         bytes_max: usize,
         min_one: bool,
-    ) -> Outcome<Vec<u8>> {
+    ) -> Result<Vec<u8>> {
         let what = format!("read {from}..{upto}");
         let bytes_max = bytes_max.min(1 << 20);
         let log = self.log.as_mut().expect("the log is open");
@@ -253,7 +256,7 @@ impl World {
                 Some(plan) => ReadPlan::Disk(plan),
                 None => log
                     .read(from, upto, bytes_max, min_one)
-                    .map_err(|error| format!("{what}: {error:?}"))?,
+                    .map_err(|error| anyhow!("{what}: {error:?}"))?,
             };
             match plan {
                 ReadPlan::Empty => return Ok(Vec::new()),
@@ -261,7 +264,7 @@ impl World {
                     let parts: Vec<&[u8]> = slices.iter().map(|slice| slice.as_ref()).collect();
                     let found = parts.concat();
                     let same = found.len() == bytes;
-                    return if same { Ok(found) } else { Err(format!("{what}: size")) };
+                    return if same { Ok(found) } else { bail!("{what}: size") };
                 }
                 ReadPlan::Index(plan) => load_index(&self.disk, log, &plan),
                 ReadPlan::Disk(plan) => {
@@ -269,16 +272,16 @@ impl World {
                     match log.finish_read(&plan, from, upto, bytes_max, min_one, raw) {
                         Ok(found) => return Ok(raw[found.range].to_vec()),
                         Err(ReadError::NeedMore(plan)) => again = Some(plan),
-                        Err(error) => return Err(format!("{what}: {error:?}, {plan:?}")),
+                        Err(error) => bail!("{what}: {error:?}, {plan:?}"),
                     }
                 }
             }
         }
-        Err(format!("{what}: no end of plans"))
+        bail!("{what}: no end of plans")
     }
 
     /// Checks the lookup of the first record at or after a random timestamp.
-    pub(super) fn look_up_time(&mut self) -> Outcome<()> {
+    pub(super) fn look_up_time(&mut self) -> Result<()> {
         if self.log().is_failed() {
             return Ok(());
         }
@@ -292,10 +295,10 @@ impl World {
         if found == wanted {
             return Ok(());
         }
-        Err(format!("time {target}: {found:?}, not {wanted:?}"))
+        bail!("time {target}: {found:?}, not {wanted:?}")
     }
 
-    fn find_time(&mut self, target: i64, start: i64, upto: i64) -> Outcome<Option<(i64, i64)>> {
+    fn find_time(&mut self, target: i64, start: i64, upto: i64) -> Result<Option<(i64, i64)>> {
         let what = format!("time {target} from {start}");
         let log = self.log.as_mut().expect("the log is open");
         let mut from = start;
@@ -308,7 +311,7 @@ impl World {
             match plan {
                 TimePlan::Found(found) => return Ok(Some((found.offset, found.timestamp))),
                 TimePlan::NotFound => return Ok(None),
-                TimePlan::Open(_) => return Err(format!("{what}: nothing is compressed")),
+                TimePlan::Open(_) => bail!("{what}: nothing is compressed"),
                 TimePlan::Index(plan, next) => {
                     from = next;
                     load_index(&self.disk, log, &plan);
@@ -321,26 +324,26 @@ impl World {
                         }
                         Ok(TimeStep::NotFound) => return Ok(None),
                         Ok(TimeStep::Open(_)) => {
-                            return Err(format!("{what}: nothing is compressed"));
+                            bail!("{what}: nothing is compressed");
                         }
                         Ok(TimeStep::Continue { from: next }) => from = next,
                         Err(ReadError::NeedMore(plan)) => again = Some(plan),
-                        Err(error) => return Err(format!("{what}: {error:?}, {plan:?}")),
+                        Err(error) => bail!("{what}: {error:?}, {plan:?}"),
                     }
                 }
             }
         }
-        Err(format!("{what}: no end of plans"))
+        bail!("{what}: no end of plans")
     }
 
     /// Truncates both the log and the model.
-    pub(super) fn truncate_log(&mut self, offset: i64, base: i64) -> Outcome<()> {
+    pub(super) fn truncate_log(&mut self, offset: i64, base: i64) -> Result<()> {
         let faults = self.disk.faults_count();
         let log = self.log.as_mut().expect("the log is open");
         let result = log.truncate_to(&mut self.disk, offset);
         if let Err(error) = result {
             if self.disk.faults_count() == faults {
-                return Err(format!("truncate to {offset}: {error:?}"));
+                bail!("truncate to {offset}: {error:?}");
             }
             // The truncation may have happened, so records above it are no longer guaranteed.
             self.model.written = self.model.written.min(base);
@@ -356,7 +359,7 @@ impl World {
     }
 
     /// Checks that a clean stop leaves exactly the files that Kafka would leave.
-    pub(super) fn check_closed(&self) -> Outcome<()> {
+    pub(super) fn check_closed(&self) -> Result<()> {
         let mut expected = BTreeSet::new();
         let bases = self.bases();
         for (at, &base) in bases.iter().enumerate() {
@@ -373,12 +376,12 @@ impl World {
                 }
                 expected.insert(path);
             } else if base == self.model.end() && !self.model.batches.is_empty() {
-                return Err(format!("closed: no producer snapshot at {base}"));
+                bail!("closed: no producer snapshot at {base}");
             }
         }
         let dir = Path::new(DIR);
         let epochs = self.disk.content(&dir.join("leader-epoch-checkpoint")).unwrap_or_default();
-        let epochs = EpochCache::parse(epochs).map_err(|error| format!("closed: {error}"))?;
+        let epochs = EpochCache::parse(epochs).map_err(|error| anyhow!("closed: {error}"))?;
         epochs_match(&epochs, &self.model.batches, self.model.log_start)?;
         expected.extend(["leader-epoch-checkpoint", "partition.metadata"].map(|f| dir.join(f)));
         for (path, _) in self.disk.files() {
@@ -386,14 +389,14 @@ impl World {
             let is_left =
                 self.disk.faults_count() > 0 && path.extension().is_some_and(|it| it == "tmp");
             if !expected.contains(&path) && !is_left {
-                return Err(format!("closed: stray file {}", path.display()));
+                bail!("closed: stray file {}", path.display());
             }
         }
         self.check_files()
     }
 
     /// Checks the `.txnindex` of a segment, and returns its path if the file has entries.
-    fn check_closed_aborted(&self, base: i64, next: i64) -> Outcome<Option<PathBuf>> {
+    fn check_closed_aborted(&self, base: i64, next: i64) -> Result<Option<PathBuf>> {
         let path = path(base, "txnindex");
         let is_here = |txn: &&AbortedTxn| (base..next).contains(&txn.last_offset);
         let here: Vec<_> = self.model.producers.aborted.iter().filter(is_here).copied().collect();
@@ -402,19 +405,19 @@ impl World {
             Ok(found.is_some_and(|bytes| !bytes.is_empty()).then_some(path))
         } else {
             let found = decode_index(base, found.unwrap_or_default());
-            Err(format!("closed: {} has {found:?}, not {here:?}", path.display()))
+            bail!("closed: {} has {found:?}, not {here:?}", path.display())
         }
     }
 
-    fn check_closed_segment(&self, base: i64, batches: &[Kept]) -> Outcome<()> {
+    fn check_closed_segment(&self, base: i64, batches: &[Kept]) -> Result<()> {
         let file = |suffix| {
             let content = self.disk.content(&path(base, suffix));
-            content.ok_or(format!("closed: {base:020}.{suffix} is missing"))
+            content.ok_or_else(|| anyhow!("closed: {base:020}.{suffix} is missing"))
         };
         let size = file("log")?.len();
         let wanted: usize = batches.iter().map(|kept| kept.bytes.len()).sum();
         if size != wanted {
-            return Err(format!("closed: segment {base} has {size} bytes, not {wanted}"));
+            bail!("closed: segment {base} has {size} bytes, not {wanted}");
         }
         if ["index", "timeindex"].iter().any(|suffix| self.damaged.contains(&path(base, suffix))) {
             return Ok(());
@@ -425,10 +428,10 @@ impl World {
         let end = batches.last().map_or(base, |kept| kept.header.next_offset());
         let offset = OffsetIndex::decode(base, file("index")?, max as usize, end, size as u64);
         if offset != Ok(indexes.offset.clone()) {
-            return Err(format!("indexes: {base} has {offset:?}, not {:?}", indexes.offset));
+            bail!("indexes: {base} has {offset:?}, not {:?}", indexes.offset);
         }
         let time = TimeIndex::decode(base, file("timeindex")?, max as usize, end);
-        let time = time.map_err(|error| format!("indexes: {base:020}.timeindex: {error}"))?;
+        let time = time.map_err(|error| anyhow!("indexes: {base:020}.timeindex: {error}"))?;
         indexes.close();
         // Each close adds a time index entry, which stays when the log is reopened and grows.
         let mut largest = Vec::new();
@@ -441,14 +444,14 @@ impl World {
         let all_true = found.iter().all(|entry| largest.contains(entry));
         let all_there = indexes.time.iter().all(|e| found.contains(&(e.timestamp, e.offset)));
         if !all_true || !all_there || found.last() != largest.last() {
-            return Err(format!("indexes: {base} has {found:?}, not {:?}", indexes.time));
+            bail!("indexes: {base} has {found:?}, not {:?}", indexes.time);
         }
         Ok(())
     }
 
-    fn check_snapshot(&self, offset: i64, bytes: &[u8]) -> Outcome<()> {
+    fn check_snapshot(&self, offset: i64, bytes: &[u8]) -> Result<()> {
         let table = ProducerTable::decode_snapshot(bytes, 1 << 20)
-            .map_err(|error| format!("snapshot {offset}: {error}"))?;
+            .map_err(|error| anyhow!("snapshot {offset}: {error}"))?;
         let wanted = self.model.producers_at(offset);
         let found: BTreeMap<_, _> = table
             .iter()
@@ -462,7 +465,7 @@ impl World {
             })
             .collect();
         if found != wanted {
-            return Err(format!("snapshot {offset} has {found:?}, not {wanted:?}"));
+            bail!("snapshot {offset} has {found:?}, not {wanted:?}");
         }
         Ok(())
     }
@@ -490,14 +493,14 @@ fn path(base: i64, suffix: &str) -> PathBuf {
 }
 
 /// Checks that the epoch cache returns each batch's leader epoch for that batch's offset.
-fn epochs_match(epochs: &EpochCache, batches: &[Kept], log_start: i64) -> Outcome<()> {
+fn epochs_match(epochs: &EpochCache, batches: &[Kept], log_start: i64) -> Result<()> {
     let kept = batches.iter().filter(|kept| kept.header.last_offset() >= log_start);
     for Kept { header, .. } in kept {
         let found = epochs.epoch_for_offset(header.base_offset.max(log_start));
         if found != Some(header.partition_leader_epoch) {
             let base = header.base_offset;
             let wanted = header.partition_leader_epoch;
-            return Err(format!("epochs: {base} is of {wanted}, not {found:?}: {epochs:?}"));
+            bail!("epochs: {base} is of {wanted}, not {found:?}: {epochs:?}");
         }
     }
     Ok(())

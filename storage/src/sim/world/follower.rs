@@ -1,8 +1,9 @@
 //! Runs the log as a follower, which appends a leader's batches and truncates after a divergence.
 
+use anyhow::Result;
 use ringlog_wire::batch::{Batch, encode_offset_and_epoch};
 
-use super::{Outcome, World};
+use super::World;
 use crate::epochs::EpochEnd;
 use crate::{AppendError, Appended};
 
@@ -27,7 +28,7 @@ impl World {
     }
 
     /// Simulates a new leader that shares only a prefix of the log. The rest must be truncated.
-    pub(super) fn diverge(&mut self) -> Outcome<()> {
+    pub(super) fn diverge(&mut self) -> Result<()> {
         self.drain()?;
         if self.log().is_failed() || self.model.batches.len() < 2 {
             return Ok(());

@@ -22,6 +22,7 @@ mod retention;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use anyhow::{Result, bail};
 use ringlog_wire::Uuid;
 
 use super::{Crash, Fault, FaultPoint, Random, SimDisk, SimMemory};
@@ -34,8 +35,6 @@ use model::Model;
 const DIR: &str = "topic-0";
 /// A log that still issues ops after this many steps counts as stuck.
 const DRAIN_STEPS_MAX: usize = 100_000;
-
-pub type Outcome<T> = Result<T, String>;
 
 /// The parameters of one simulation run.
 #[derive(Clone, Debug)]
@@ -122,7 +121,7 @@ pub struct World {
 
 impl World {
     /// Runs a plan to its end.
-    pub fn run(plan: Plan) -> Outcome<Figures> {
+    pub fn run(plan: Plan) -> Result<Figures> {
         let mut world = World::new(plan);
         world.open()?;
         for _ in 0..world.plan.actions {
@@ -192,7 +191,7 @@ impl World {
     }
 
     /// Opens the log, retrying after faults and crashes, and checks its contents.
-    fn open(&mut self) -> Outcome<()> {
+    fn open(&mut self) -> Result<()> {
         let topic_id = Uuid([7; 16]);
         loop {
             let hint = RecoveryHint {
@@ -213,7 +212,7 @@ impl World {
                     break;
                 }
                 Err(error) if self.disk.faults_count() == faults => {
-                    return Err(format!("the log does not open: {error:?}, hint {hint:?}"));
+                    bail!("the log does not open: {error:?}, hint {hint:?}");
                 }
                 Err(error) => {
                     self.trace(|| format!("open failed: {error}"));
@@ -236,7 +235,7 @@ impl World {
     }
 
     /// Crashes the log and opens it again.
-    fn crash(&mut self, crash: Crash) -> Outcome<()> {
+    fn crash(&mut self, crash: Crash) -> Result<()> {
         self.trace(|| format!("crash {crash:?}"));
         self.log = None;
         self.disk.crash(crash);
@@ -254,7 +253,7 @@ impl World {
     }
 
     /// Closes the log cleanly and checks its files. A fault during the close counts as a crash.
-    fn close(&mut self) -> Outcome<()> {
+    fn close(&mut self) -> Result<()> {
         self.drain()?;
         self.remove_deleted_files();
         let Some(log) = self.log.take() else { return Ok(()) };
@@ -277,7 +276,7 @@ impl World {
                 self.check_closed()
             }
             Err(error) if self.disk.faults_count() == faults => {
-                Err(format!("the log does not close: {error:?}"))
+                bail!("the log does not close: {error:?}")
             }
             Err(_) => {
                 self.crash(self.plan.crash)?;
@@ -287,7 +286,7 @@ impl World {
     }
 
     /// Runs the disk until the log has no ops left.
-    fn drain(&mut self) -> Outcome<()> {
+    fn drain(&mut self) -> Result<()> {
         for _ in 0..DRAIN_STEPS_MAX {
             self.take_ops();
             if self.disk.in_flight() == 0 {
@@ -301,16 +300,16 @@ impl World {
         let end = self.model.end();
         let log = self.log();
         if log.ops_in_flight() > 0 {
-            return Err("the log waits for ops that it never handed out".into());
+            bail!("the log waits for ops that it never handed out");
         }
         if !failed && log.written_offset() != end {
             let written = log.written_offset();
-            return Err(format!("idle with {written} written of {end}"));
+            bail!("idle with {written} written of {end}");
         }
         let synced = log.config().durability == Durability::Synced;
         if !failed && synced && log.flushed_offset() != end {
             let flushed = log.flushed_offset();
-            return Err(format!("idle with {flushed} flushed of {end}"));
+            bail!("idle with {flushed} flushed of {end}");
         }
         Ok(())
     }
@@ -329,7 +328,7 @@ impl World {
     }
 
     /// Completes one op. Returns false if the machine stopped instead and the log was reopened.
-    fn step_disk(&mut self) -> Outcome<bool> {
+    fn step_disk(&mut self) -> Result<bool> {
         match self.disk.step() {
             Some(done) => {
                 if self.disk.take_lost_flush() {
@@ -349,9 +348,9 @@ impl World {
     }
 
     /// Checks the invariants that must hold at any time.
-    fn look(&mut self) -> Outcome<()> {
+    fn look(&mut self) -> Result<()> {
         if let Some(rule) = self.disk.broken_rule() {
-            return Err(format!("broken_rule: {rule}"));
+            bail!("broken_rule: {rule}");
         }
         let Some(log) = self.log.as_ref() else { return Ok(()) };
         let written = log.written_offset();
@@ -359,20 +358,20 @@ impl World {
         let end = self.model.end();
         let all = format!("start {} flushed {flushed} written {written}", log.log_start_offset());
         if log.end_offset() != end {
-            return Err(format!("ends at {}, not at {end}", log.end_offset()));
+            bail!("ends at {}, not at {end}", log.end_offset());
         }
         if !(flushed <= written && written <= end) {
-            return Err(format!("offsets out of order: {all} end {end}"));
+            bail!("offsets out of order: {all} end {end}");
         }
         let durable = match self.config.durability {
             Durability::Written => written,
             Durability::Synced => flushed,
         };
         if log.durable_offset() != durable {
-            return Err(format!("durable is {}: {all} end {end}", log.durable_offset()));
+            bail!("durable is {}: {all} end {end}", log.durable_offset());
         }
         if log.recovery_point() > flushed.max(self.recovery_point) {
-            return Err(format!("recovery point {}: {all}", log.recovery_point()));
+            bail!("recovery point {}: {all}", log.recovery_point());
         }
         self.check_stable()?;
         let Some(log) = self.log.as_ref() else { return Ok(()) };

@@ -1,11 +1,13 @@
 //! Runs retention, and compares the result with the segments that the model expects to expire.
 
-use super::{Outcome, World};
+use anyhow::{Result, bail};
+
+use super::World;
 
 impl World {
     /// Runs a retention check. The deletions that follow are left to later actions and their
     /// faults, or are stepped through here, with a crash somewhere among them.
-    pub(super) fn check_retention(&mut self) -> Outcome<()> {
+    pub(super) fn check_retention(&mut self) -> Result<()> {
         if self.random.chance(1, 2) {
             self.drain()?;
             self.remove_deleted_files();
@@ -20,7 +22,7 @@ impl World {
         let start = self.log().log_start_offset();
         self.trace(|| format!("retention: {expired:?}, log start {start}"));
         if start != wanted {
-            return Err(format!("retention: the log starts at {start}, not at {wanted}"));
+            bail!("retention: the log starts at {start}, not at {wanted}");
         }
         let Some(expired) = expired else { return Ok(()) };
         self.figures.expired += expired.by_size + expired.by_time;

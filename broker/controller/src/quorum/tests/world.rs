@@ -137,7 +137,7 @@ impl World {
     pub fn change(&mut self, id: i32, change: VoterChange) -> Result<(), ringlog_wire::ErrorCode> {
         let now_ms = self.now_ms;
         let quorum = &mut self.node(id).process.as_mut().expect("the node runs").quorum;
-        let voters = quorum.plan_voters(now_ms, change).map_err(|(code, _)| code)?;
+        let voters = quorum.plan_voters(now_ms, change).map_err(|error| error.code)?;
         let stamp = Stamp { base_offset: quorum.log().end_offset(), epoch: quorum.epoch(), now_ms };
         quorum.append(now_ms, &control_batch(stamp, &[bootstrap::voters(&voters)]));
         Ok(())

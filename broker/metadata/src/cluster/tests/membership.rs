@@ -7,7 +7,7 @@ use ringlog_wire::api::broker_registration::{
 use ringlog_wire::records::{BrokerEndpoint, RegisterBrokerRecord};
 
 use super::*;
-use crate::cluster::membership::{Membership, Phase, Request};
+use crate::cluster::membership::{Membership, Phase, RegistrationError, Request};
 use crate::ids::next_incarnation;
 
 const OWN: Uuid = Uuid([1; 16]);
@@ -78,7 +78,7 @@ impl Broker {
     }
 
     /// Answers the pending registration. Returns the request's incarnation id and previous epoch.
-    fn register(&mut self, error_code: ErrorCode) -> Result<(Uuid, i64), String> {
+    fn register(&mut self, error_code: ErrorCode) -> Result<(Uuid, i64), RegistrationError> {
         let Request::Register(sent) = self.membership.request(self.now_ms, &self.image, APPLIED)
         else {
             panic!("a registration is due")
@@ -98,7 +98,7 @@ impl Broker {
         sent
     }
 
-    fn see(&mut self, registration: RegisterBrokerRecord) -> Result<Phase, String> {
+    fn see(&mut self, registration: RegisterBrokerRecord) -> Result<Phase, RegistrationError> {
         self.image = image_of(&[registration.into()]);
         self.membership.observe(&self.image).map(|()| self.membership.phase())
     }

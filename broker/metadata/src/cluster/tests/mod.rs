@@ -32,7 +32,7 @@ fn image_of(records: &[MetadataRecord]) -> Image {
 }
 
 #[track_caller]
-fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, words: &str) {
-    let message = result.expect_err(words);
+fn assert_fails<T: std::fmt::Debug>(result: Result<T, impl std::error::Error>, words: &str) {
+    let message = result.expect_err(words).to_string();
     assert!(message.contains(words), "{message}");
 }

@@ -8,11 +8,11 @@ use ringlog_wire::api::fetch::{
 use ringlog_wire::api::fetch_snapshot::{FetchSnapshotResponse, PartitionResponse, TopicResponse};
 
 use super::*;
-use crate::cluster::observer::{Observed, Observer};
+use crate::cluster::observer::{Observed, Observer, ObserverError};
 
 const EPOCH: i32 = 3;
 const LEADER: i32 = 100;
-const NOTHING_NEW: Result<Observed, String> = Ok(Observed::Leader(None));
+const NOTHING_NEW: Result<Observed, ObserverError> = Ok(Observed::Leader(None));
 
 fn response(leader_epoch: i32, data: PartitionData) -> FetchResponse {
     let current_leader = LeaderIdAndEpoch { leader_id: LEADER, leader_epoch };

@@ -104,12 +104,36 @@ pub fn omitted(old: &Image) -> impl Iterator<Item = &str> {
     notes.flat_map(|it| it.keys()).filter_map(|name| name.strip_prefix(OMITTED))
 }
 
+/// A setting that the operator has to give before a backup can be restored.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SettingNeeded {
+    /// The backup lacks the default retention time.
+    #[error(
+        "it does not say for how long the lost cluster kept the records of topics such as \
+         {topic}. State that, for example with --set log.retention.hours=168, or with -1 for no \
+         limit"
+    )]
+    Retention {
+        /// A tiered topic that inherits the default.
+        topic: String,
+    },
+    /// The retention of committed offsets cannot be set dynamically.
+    #[error(
+        "the lost cluster kept committed offsets for longer than the default. Give this command \
+         and all new nodes --set {OFFSETS}={minutes}"
+    )]
+    OffsetsRetention {
+        /// The lost cluster's value.
+        minutes: String,
+    },
+}
+
 /// The dynamic defaults that the cluster needs which is restored from `old`. `statics` are the
 /// settings that the restore was given.
 ///
 /// # Errors
 /// The operator has to give a setting, because the backup lacks it or it cannot be dynamic.
-pub fn defaults_to_restore(old: &Image, statics: &Settings) -> Result<Settings, String> {
+pub fn defaults_to_restore(old: &Image, statics: &Settings) -> Result<Settings, SettingNeeded> {
     let mut image = old.clone();
     let none = Settings::new();
     let notes = old.configs_of(RESOURCE_BROKER, NOTES).map_or(&none, |it| &**it);
@@ -124,19 +148,12 @@ pub fn defaults_to_restore(old: &Image, statics: &Settings) -> Result<Settings, 
         && !is_set(given, TIME)
         && let Some(topic) = old.topics_by_name().find(|it| inherits(&it.name))
     {
-        return Err(format!(
-            "it does not say for how long the lost cluster kept the records of topics such as {}. \
-             State that, for example with --set log.retention.hours=168, or with -1 for no limit",
-            topic.name
-        ));
+        return Err(SettingNeeded::Retention { topic: topic.name.to_string() });
     }
     let minutes = value(noted, OFFSETS);
     if !is_set(given, OFFSETS) && amount(OFFSETS, &minutes) > amount(OFFSETS, &value(bare, OFFSETS))
     {
-        return Err(format!(
-            "the lost cluster kept committed offsets for longer than the default. Give this \
-             command and all new nodes --set {OFFSETS}={minutes}"
-        ));
+        return Err(SettingNeeded::OffsetsRetention { minutes });
     }
     let needed = [TIME, BYTES, POLICY].into_iter().filter_map(|name| {
         let brokers = old.brokers.keys().map(|&node_id| ConfigSources { node_id, ..noted });
@@ -229,7 +246,9 @@ mod tests {
             (backup("", "", &Holds::before_survey()), "log.retention.hours=168"),
             (backup("", offsets, &Holds::default()), offsets),
         ] {
-            assert!(defaults_to_restore(&old, &parse("")).unwrap_err().contains(setting));
+            assert!(
+                defaults_to_restore(&old, &parse("")).unwrap_err().to_string().contains(setting)
+            );
             assert_eq!(defaults_to_restore(&old, &parse(setting)), Ok(parse("")));
         }
     }
