@@ -1,12 +1,17 @@
 //! Runs Produce requests.
 //!
-//! The request is parsed in place. For each partition, the batch is validated and appended to its
-//! log, on this shard or over the bus on the owning shard. The response is sent once all batches
-//! are durable. A request with acks = 0 gets no response, and an error closes its connection (rule
-//! 11 of `wire/PROTOCOL.md`). On each shard, a limit of 100 MiB bounds the decompressed size of
-//! a request's batches, and that size counts against the connection's share of the turn. A batch
-//! that begins a transaction in its partition first waits for the transaction coordinator
-//! ([`verify`]), and one that its log cannot take at once waits in a queue ([`waiting`]).
+//! The request is parsed in place, and each batch goes through these methods of [`Produces`]:
+//!
+//! 1. `begin` and `produce_topic` refuse what the client may not write, or what does not exist.
+//! 2. `produce_partition` forwards the batch if another shard owns its log ([`crossing`]).
+//! 3. `append_or_queue` queues it if its log cannot take it at once ([`waiting`]).
+//! 4. `append_if_leader` finds the log, and `check_and_append` validates and appends the batch.
+//!    One that begins a transaction in its partition first waits for the coordinator ([`verify`]).
+//! 5. `acknowledged` and `produced` collect the results, and the last one sends the response.
+//!
+//! A request with acks = 0 gets no response, and an error closes its connection (rule 11 of
+//! `wire/PROTOCOL.md`). On each shard, a limit of 100 MiB bounds the decompressed size of a
+//! request's batches, and that size counts against the connection's share of the turn.
 
 mod crossing;
 mod prefetch;
@@ -110,7 +115,7 @@ impl Offer {
 
 /// Why a batch is not in its log.
 enum Setback {
-    /// The cause will pass, so the batch has to be offered again.
+    /// The cause is transient, so the batch has to be tried again.
     Wait(Wait),
     Refused(ProduceError),
 }
@@ -140,8 +145,6 @@ struct Terms {
 
 impl Terms {
     fn new(on_behalf: ProduceFor, version: i16, transactional_id: Option<Arc<str>>) -> Terms {
-        let problems_left = RECORD_ERRORS_MAX;
-        let unverified = Vec::new();
         Terms {
             on_behalf,
             allowance: Allowance::WHOLE,
@@ -150,15 +153,15 @@ impl Terms {
                 ProduceFor::Nobody(_) => Acks::None,
             },
             version,
-            problems_left,
+            problems_left: RECORD_ERRORS_MAX,
             transactional_id,
-            unverified,
+            unverified: Vec::new(),
             is_overtaking: false,
             landed: None,
         }
     }
 
-    /// Splits off the terms of one batch that has to wait.
+    /// Splits off the parameters of one batch that has to wait.
     fn for_later(&mut self) -> Terms {
         let problems_left = self.problems_left.min(validate::RECORD_PROBLEMS_MAX);
         self.problems_left -= problems_left;
@@ -185,6 +188,14 @@ impl Terms {
     }
 }
 
+/// Why all batches of a request are refused.
+enum RequestError {
+    /// Its transaction is denied or malformed. This takes precedence over all other errors.
+    Transaction(ProduceError),
+    /// The request is invalid. A denied topic or an unknown partition takes precedence.
+    Invalid(ProduceError),
+}
+
 /// The state of a request while its partitions are being processed.
 struct Plan<'a> {
     /// The request's body.
@@ -195,9 +206,7 @@ struct Plan<'a> {
     /// The key under which the request will wait.
     key: ProduceKey,
     terms: Terms,
-    refusal: Option<ProduceError>,
-    /// Whether the request's error takes precedence over an unknown partition.
-    refused_first: bool,
+    error: Option<RequestError>,
     /// Whether the client may write to the coordinators' topics.
     is_admin: bool,
     /// Parts for other shards, by shard.
@@ -228,7 +237,10 @@ fn topic_of<'a>(cx: &'a Context<'_>, view: &TopicView<'_>, version: i16) -> Opti
 pub fn congested_topic(cx: &Context<'_>, frame: &[u8], landed_body: Option<&[u8]>) -> Option<Uuid> {
     let api = &ringlog_wire::api::produce::API;
     let (header, body) = RequestHeader::parse(api, frame).ok()?;
-    let version = Some(header.version).filter(|version| api.serves(*version))?;
+    let version = header.version;
+    if !api.serves(version) {
+        return None;
+    }
     let view = RequestView::parse(version, landed_body.unwrap_or(body)).ok()?;
     let topics = view.topics().take(PARTITIONS_MAX).filter_map(|it| topic_of(cx, &it, version));
     cx.shared.pressure.congestion.first_of(topics.map(|topic| topic.name.id))
@@ -239,7 +251,8 @@ fn count_refusal(cx: &mut Context<'_>, to: TopicPartition) {
     cx.topic_counts(place, to.topic).refused();
 }
 
-/// What a batch of `bytes` has to wait for before the log in `slot` can take it.
+/// What a batch of `bytes` has to wait for before the log in `slot` can take it. This first
+/// tries to free memory for the batch.
 fn passing_obstacle(
     cx: &mut Context<'_>,
     slot: LogKey,
@@ -321,27 +334,34 @@ fn lies_in_place(
     })
 }
 
-/// Why a log directory does not take a batch of `bytes`. If it does, they are charged to `account`.
-fn disk_obstacle(dir: &LogDir, account: &mut SpaceAccount, bytes: usize) -> Option<&'static str> {
+/// Charges a batch of `bytes` to `account`, or says why the log directory does not take it.
+fn reserve_disk_space(
+    dir: &LogDir,
+    account: &mut SpaceAccount,
+    bytes: usize,
+) -> Result<(), &'static str> {
     if dir.is_down() {
-        return Some("The broker's disk hangs or fails.");
+        return Err("The broker's disk hangs or fails.");
     }
-    (!account.admit(&dir.space, bytes as u64)).then_some("The broker's disk is nearly full.")
+    if !account.admit(&dir.space, bytes as u64) {
+        return Err("The broker's disk is nearly full.");
+    }
+    Ok(())
 }
 
-/// Refuses a batch that meets an obstacle on its disk, or that would overtake a refused one.
+/// Refuses a batch for which no disk space was reserved, or that would overtake a refused one.
 fn admit_in_order(
     early: &mut EarlyProducers,
     hosted: &Hosted,
     header: &BatchHeader,
     is_overtaking: bool,
-    obstacle: Option<&'static str>,
+    reserved: Result<(), &'static str>,
     steady_ms: i64,
 ) -> Result<(), ProduceError> {
     // A log that knows the producer detects sequence gaps itself.
     let is_unknown = || hosted.partition.log.producers().get(header.producer_id).is_none();
     let overtakes = (early.must_wait(hosted.of, header) || is_overtaking) && is_unknown();
-    if let Some(why) = obstacle {
+    if let Err(why) = reserved {
         if is_unknown() {
             early.refused(hosted.of, header, steady_ms);
         }
@@ -367,6 +387,7 @@ pub struct Produces {
     backlog: VecDeque<(ShardId, Forwarded)>,
     /// Producers whose batches were refused while their log was not open or the disk was full.
     early: EarlyProducers,
+    /// The same for partitions that were not in this broker's metadata yet.
     unknown: UnknownPartitions,
     /// Decompresses batches, one at a time.
     codecs: Codecs,
@@ -398,8 +419,11 @@ impl Produces {
             entries: SmallVec::new(),
         };
 
-        let guard = cx.world.policy().guard(request);
-        let refused_first = refuse_transaction(&guard, view, landed.as_deref());
+        let authorizer = cx.world.policy().guard(request);
+        let error = match refuse_transaction(&authorizer, view, landed.as_deref()) {
+            Some(refusal) => Some(RequestError::Transaction(refusal)),
+            None => refuse_all(view).map(RequestError::Invalid),
+        };
         let transactional_id = view.transactional_id().map(Arc::from);
         let on_behalf = match pending.acks {
             Acks::None => ProduceFor::Nobody(request.conn),
@@ -411,9 +435,8 @@ impl Produces {
             terms: Terms { landed, ..Terms::new(on_behalf, request.version, transactional_id) },
             pending,
             key: self.pending.next_key(),
-            is_admin: produce::may_write_internal(&guard, request.client_id),
-            refused_first: refused_first.is_some(),
-            refusal: refused_first.or_else(|| refuse_all(view)),
+            is_admin: produce::may_write_internal(&authorizer, request.client_id),
+            error,
             remote: ByShard::default(),
         };
         prefetch::for_request(cx, view, request.version);
@@ -439,9 +462,12 @@ impl Produces {
         let DeadLetters { sender, to, batch, .. } = letters;
         let key = self.pending.next_key();
         let acks = Acks::All;
-        let topics = SmallVec::new();
-        let entries = [Entry::waiting(to.index)].into();
-        let pending = PendingProduce { to: Producer::Share(sender), acks, topics, entries };
+        let pending = PendingProduce {
+            to: Producer::Share(sender),
+            acks,
+            topics: SmallVec::new(),
+            entries: [Entry::waiting(to.index)].into(),
+        };
         self.park(cx, pending, key, DEAD_LETTERS_TIMEOUT);
         let owner = match cx.world.place(to) {
             Some(Place::OtherShard(shard)) => shard,
@@ -521,16 +547,13 @@ impl Produces {
             None => Arc::new(TopicName { name: view.name.into(), id: view.topic_id }),
         };
         let to = |index| TopicPartition { topic: name.id, index };
-        let mut refusal = plan.refusal.clone();
-        if refusal.is_none() && !plan.is_admin && names::is_internal(&name.name) {
-            let why = "Clients may not write to this topic.";
-            refusal = Some(ProduceError::new(ErrorCode::InvalidTopicException, why));
-        }
+        let is_unknown_id = by_id && topic.is_none();
+        let is_protected = !plan.is_admin && names::is_internal(&name.name);
         plan.pending.topics.push((Arc::clone(&name), view.partitions().len()));
         plan.pending.entries.reserve(view.partitions().len());
         // An unknown id has no name to judge, and is unknown for every client.
-        if !plan.refused_first
-            && (topic.is_some() || !by_id)
+        if !matches!(plan.error, Some(RequestError::Transaction(_)))
+            && !is_unknown_id
             && let Err(code) = cx
                 .world
                 .policy()
@@ -538,7 +561,8 @@ impl Produces {
                 .check(Operation::Write, Resource::topic(&name.name))
         {
             let refused = view.partitions().map(|it| Entry::refused(it.index, code));
-            return plan.pending.entries.extend(refused);
+            plan.pending.entries.extend(refused);
+            return;
         }
         for partition in view.partitions() {
             let index = partition.index;
@@ -551,16 +575,21 @@ impl Produces {
             }
             plan.terms.is_overtaking =
                 place.is_some() && self.unknown.is_overtaking(named, index, records);
-            // An unknown partition takes precedence over other errors.
-            let entry = match (place, &refusal) {
-                (_, Some(refusal)) if plan.refused_first => {
+            // The errors are in their order of precedence.
+            let entry = match (place, &plan.error) {
+                (_, Some(RequestError::Transaction(refusal))) => {
                     Entry::refused_for(index, refusal.clone())
                 }
-                (None, _) if by_id && topic.is_none() => {
-                    Entry::refused(index, ErrorCode::UnknownTopicId)
-                }
+                (None, _) if is_unknown_id => Entry::refused(index, ErrorCode::UnknownTopicId),
                 (None, _) => Entry::refused(index, ErrorCode::UnknownTopicOrPartition),
-                (Some(_), Some(refusal)) => Entry::refused_for(index, refusal.clone()),
+                (Some(_), Some(RequestError::Invalid(refusal))) => {
+                    Entry::refused_for(index, refusal.clone())
+                }
+                (Some(_), None) if is_protected => {
+                    let why = "Clients may not write to this topic.";
+                    let refusal = ProduceError::new(ErrorCode::InvalidTopicException, why);
+                    Entry::refused_for(index, refusal)
+                }
                 (Some(place), None) => {
                     self.produce_partition(cx, plan, place, to(index), partition.records)
                 }
@@ -598,7 +627,8 @@ impl Produces {
 
     /// One partition's records, for the shard that owns it.
     fn share_records(cx: &mut Context<'_>, plan: &mut Plan<'_>, records: Option<&[u8]>) -> Bytes {
-        // An entry that is too short for a batch costs more than its share of the lent request.
+        // A lent request is charged by its length, which does not cover a part that is larger than
+        // its records. Such records are copied, because a copy's charge includes the part.
         let Some(records) = records.filter(|it| it.len() >= size_of::<ProducePart>()) else {
             return crossing::copy(cx, plan.terms.records(records).unwrap_or_default());
         };
@@ -653,7 +683,7 @@ impl Produces {
         terms: &mut Terms,
         records: Option<&[u8]>,
     ) -> Result<(), Setback> {
-        let is_outdated = |slot| matches!(offer.stage, Stage::Verified(of, _) if of != slot);
+        let is_outdated = |slot| matches!(offer.stage, Stage::Verified(log, _) if log != slot);
         let slot = match place {
             Some(Place::Leader(slot)) if !is_outdated(slot) => slot,
             Some(Place::Opening) if will_lead(cx, offer.to) => {
@@ -684,15 +714,17 @@ impl Produces {
         appended
     }
 
+    /// Validates a batch, admits it to the disk, and appends it. If its transaction has to be
+    /// verified first, this succeeds too, and leaves the batch in `terms.unverified`.
     fn check_and_append(
         &mut self,
         cx: &mut Context<'_>,
-        Offer { to: of, waiter, stage }: Offer,
+        offer: Offer,
         slot: LogKey,
         terms: &mut Terms,
         records: Option<&[u8]>,
     ) -> Result<(), Setback> {
-        let Terms { acks, version: produce_version, .. } = *terms;
+        let stage = offer.stage;
         let records = records.or(terms.landed.as_deref()).unwrap_or_default();
         if let Some(reason) = passing_obstacle(cx, slot, stage, records.len()) {
             return Err(Setback::Wait(reason));
@@ -710,45 +742,42 @@ impl Produces {
             Stage::Checked | Stage::Verified(..) => validate::checked_earlier(records, context),
         };
         let header = *batch.header();
+
         let log_dir = &cx.shared.dirs.open[hosted.dir];
-        let state = &mut cx.disk.dirs[hosted.dir];
-        let obstacle = disk_obstacle(log_dir, &mut state.space, header.size());
-        if obstacle.is_some() && log_dir.space.is_full() {
+        let space = &mut cx.disk.dirs[hosted.dir].space;
+        let reserved = reserve_disk_space(log_dir, space, header.size());
+        if reserved.is_err() && log_dir.space.is_full() {
             let whom = format_args!("the producers of {}", hosted.partition.topic.name);
             cx.counters.refusals.note(cx.core.steady_ms(), Lack::DiskSpace, Fault::Broker, &whom);
         }
         let early = &mut self.early;
         let steady_ms = cx.core.steady_ms();
-        admit_in_order(early, hosted, &header, terms.is_overtaking, obstacle, steady_ms)?;
+        admit_in_order(early, hosted, &header, terms.is_overtaking, reserved, steady_ms)?;
+
         let partition = &mut hosted.partition;
-        let origin = origin_of(produce_version);
+        let origin = origin_of(terms.version);
         let claim = cx.world.claim(terms.transactional_id.as_deref().unwrap_or_default());
         let memory = &mut PoolMemory(cx.core.pool());
         let mut copied = header.size();
-        let appended = match stage {
-            _ if acks == Acks::All && partition.is_under_min_isr() => {
-                Err(ErrorCode::NotEnoughReplicas)
-            }
-            Stage::Verified(_, it) => partition.append_verified(it, origin, now_ms, memory, &batch),
-            _ if partition.needs_verification(&header, origin, claim) => {
-                let why = "Too many transactions are being verified.";
-                let guard = partition
-                    .begin_verification(&header, claim)
-                    .map_err(|code| ProduceError::new(code, why))?;
-                let producer = (header.producer_id, header.producer_epoch);
-                let records = slow::copy(&batch);
-                let memory =
-                    cx.account.charge(Use::Batches, records.len() + size_of::<Unverified>());
-                let batch = Unverified { slot, of, waiter, guard, producer, records, memory };
-                terms.unverified.push(batch);
-                return Ok(());
-            }
-            _ if lies_in_place(partition, now_ms, &batch, terms.landed.as_ref()) => partition
-                .append_landed(now_ms, &header, |before, head| {
-                    copied = before.len() + head.len();
-                    LogChunk::landed(terms.landed.take().expect("it lies there"), before, head)
-                }),
-            _ => partition.append(now_ms, memory, &batch),
+        let appended = if terms.acks == Acks::All && partition.is_under_min_isr() {
+            Err(ErrorCode::NotEnoughReplicas)
+        } else if let Stage::Verified(_, guard) = stage {
+            partition.append_verified(guard, origin, now_ms, memory, &batch)
+        } else if partition.needs_verification(&header, origin, claim) {
+            let why = "Too many transactions are being verified.";
+            let guard = partition
+                .begin_verification(&header, claim)
+                .map_err(|code| ProduceError::new(code, why))?;
+            let unverified = Unverified::new(cx, slot, offer, guard, &batch);
+            terms.unverified.push(unverified);
+            return Ok(());
+        } else if lies_in_place(partition, now_ms, &batch, terms.landed.as_ref()) {
+            partition.append_landed(now_ms, &header, |before, head| {
+                copied = before.len() + head.len();
+                LogChunk::landed(terms.landed.take().expect("the batch has landed"), before, head)
+            })
+        } else {
+            partition.append(now_ms, memory, &batch)
         };
         let appended = appended.map_err(|error| {
             if is_retried_by_producer(error) {
@@ -756,12 +785,13 @@ impl Produces {
             }
             ProduceError::new(error, "The log did not take the batch.")
         })?;
-        let records = (appended.last_offset + 1 - appended.base_offset) as u64;
-        hosted.counts.appended(records, header.size());
-        cx.counters.traffic.messages_in += records;
+
+        let record_count = (appended.last_offset + 1 - appended.base_offset) as u64;
+        hosted.counts.appended(record_count, header.size());
+        cx.counters.traffic.messages_in += record_count;
         cx.counters.traffic.bytes_in += header.size() as u64;
         cx.counters.copied.to_log += copied as u64;
-        wait_for_acks(partition, acks, &appended, waiter);
+        wait_for_acks(partition, terms.acks, &appended, offer.waiter);
         cx.logs.touch(slot);
         Ok(())
     }
@@ -779,7 +809,8 @@ impl Produces {
             let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
             let must_wait = self.bus_work >= TURN_WORK || !self.has_memory_for(cx, bytes);
             if must_wait && !cx.world.stopping {
-                return self.backlog.push_front((from, forwarded));
+                self.backlog.push_front((from, forwarded));
+                return;
             }
             self.append_forwarded(cx, from, forwarded);
         }
@@ -806,11 +837,11 @@ impl Produces {
             let offer = Offer::received(to, from, request, entry);
             if let Err(refusal) = self.append(cx, offer, place, &mut terms, Some(&records)) {
                 // With acks=0, the first refusal closes the connection.
-                let is_told = std::mem::replace(&mut has_refused, true);
                 match on_behalf {
-                    ProduceFor::Nobody(_) if is_told => count_refusal(cx, to),
+                    ProduceFor::Nobody(_) if has_refused => count_refusal(cx, to),
                     _ => self.refuse_later(cx, on_behalf, offer, refusal),
                 }
+                has_refused = true;
             }
         }
         self.verify(cx, &mut terms);

@@ -14,11 +14,14 @@ use ringlog_partition::replica::{Guard, Waiter};
 use ringlog_partition::slab::{LogKey, VerificationKey, next_key};
 use ringlog_partition::validate::ProduceError;
 use ringlog_storage::producer::Origin;
+use ringlog_wire::batch::Batch;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Offer, Produces, Stage, Terms, count_refusal, fail_unacked, is_retried_by_producer};
+use super::{
+    Offer, Produces, Stage, Terms, count_refusal, fail_unacked, is_retried_by_producer, slow,
+};
 use crate::context::Context;
-use crate::memory::account::Charge;
+use crate::memory::account::{Charge, Use};
 use crate::message::event::Verification;
 use crate::message::{CoordinatorCaller, Message, ProduceFor, Produced};
 
@@ -30,14 +33,38 @@ const ABORTABLE_FROM: i16 = 11;
 /// A batch that waits for its transaction to be verified.
 #[derive(Debug)]
 pub struct Unverified {
-    pub slot: LogKey,
-    pub of: TopicPartition,
-    pub waiter: Waiter,
-    pub guard: Guard,
-    pub producer: (i64, i16),
+    slot: LogKey,
+    of: TopicPartition,
+    waiter: Waiter,
+    guard: Guard,
+    producer: (i64, i16),
     /// The checked batch, as it will be stored.
-    pub records: Vec<u8>,
-    pub memory: Charge,
+    records: Vec<u8>,
+    memory: Charge,
+}
+
+impl Unverified {
+    /// Copies a checked batch, and charges the copy to the shard's account.
+    pub(super) fn new(
+        cx: &Context<'_>,
+        slot: LogKey,
+        offer: Offer,
+        guard: Guard,
+        batch: &Batch<'_>,
+    ) -> Unverified {
+        let header = batch.header();
+        let records = slow::copy(batch);
+        let memory = cx.account.charge(Use::Batches, records.len() + size_of::<Unverified>());
+        Unverified {
+            slot,
+            of: offer.to,
+            waiter: offer.waiter,
+            guard,
+            producer: (header.producer_id, header.producer_epoch),
+            records,
+            memory,
+        }
+    }
 }
 
 /// A verification in flight, and the batches that wait for its result.
