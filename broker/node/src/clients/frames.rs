@@ -215,8 +215,11 @@ impl Clients {
             grant => grant,
         };
         let decompressed = parts.request(cx, row, request, landed, grant);
-        if measured.is_some_and(|measured| self.throttles.end(cx, request, measured)) {
-            self.stall(cx, conn, Stall::Throttle);
+        if let Some(measured) = measured {
+            let is_throttled = self.throttles.end(cx, request, measured);
+            if is_throttled {
+                self.stall(cx, conn, Stall::Throttle);
+            }
         }
         if decompressed > 0
             && let Some(session) = self.sessions.get_mut(&conn)
@@ -438,9 +441,10 @@ impl Clients {
     /// Closes a connection whose client broke the protocol, with one line that says how.
     pub fn refuse(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        if std::mem::replace(&mut session.closing, true) {
+        if session.closing {
             return;
         }
+        session.closing = true;
         cx.counters.refused(Refused::Protocol);
         if cx.lines.allow() {
             tracing::warn!(peer = %session.peer, why, "connection refused");
@@ -451,7 +455,8 @@ impl Clients {
     /// Closes a connection whose client holds memory that others need. `why` says what it does.
     pub fn evict(&mut self, cx: &mut Context<'_>, conn: ConnId, lack: Lack, why: &str) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        if !std::mem::replace(&mut session.closing, true) {
+        if !session.closing {
+            session.closing = true;
             cx.refused(lack, Fault::Client, &format_args!("{}, which {why}", session.client()));
             cx.core.abort(conn);
         }

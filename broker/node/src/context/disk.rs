@@ -81,9 +81,12 @@ pub struct DiskState {
 impl DiskState {
     /// The state for this many log directories.
     pub fn new(dirs: usize) -> DiskState {
-        let state = |dir| {
-            let (space, fences, deleted_files, device_cache) = Default::default();
-            DirState { scheduler: Scheduler::new(dir), space, fences, deleted_files, device_cache }
+        let state = |dir| DirState {
+            scheduler: Scheduler::new(dir),
+            space: SpaceAccount::default(),
+            fences: Fences::default(),
+            deleted_files: DeletedFiles::default(),
+            device_cache: DeviceCache::default(),
         };
         DiskState { dirs: DirIndex::all(dirs).map(state).collect(), ..DiskState::default() }
     }

@@ -156,7 +156,9 @@ impl CoordinatorCalls {
             charge: cx.account.charge(Use::Calls, bytes),
             client: Responder { to, respond: call.respond },
         });
-        self.listings.extend(is_listing.then_some(key));
+        if is_listing {
+            self.listings.push_back(key);
+        }
         self.proceed(cx, key);
     }
 
@@ -204,7 +206,9 @@ impl CoordinatorCalls {
             && let Some((entry, (of, subrequest))) = call.gathering.next()
         {
             call.sent += 1;
-            self.paused.extend((call.sent == call.per_turn).then_some(key));
+            if call.sent == call.per_turn {
+                self.paused.push_back(key);
+            }
             cx.call_coordinator(CoordinatorCaller::Client(key, entry), of, subrequest);
         }
         if call.gathering.is_done()
@@ -212,7 +216,9 @@ impl CoordinatorCalls {
         {
             if is_queued {
                 queue.retain(|it| *it != key);
-                self.paused.extend(queue.front().filter(|_| may_send));
+                if may_send {
+                    self.paused.extend(queue.front());
+                }
             }
             if call.gathering.is_cut {
                 let whom = "a request that describes too many groups or transactions at once";

@@ -194,7 +194,9 @@ impl ShareStateCalls {
     pub fn creation_ended(&mut self, cx: &mut Context<'_>, result: Result<Vec<u8>, Failure>) {
         self.creation = Creation::PausedUntil(cx.core.now() + CREATION_PAUSE);
         let failure = forward::not_created(vec![Kind::Shares.topic().into()], result).pop();
-        if let Some((_, why)) = failure.filter(|_| cx.lines.allow()) {
+        if let Some((_, why)) = failure
+            && cx.lines.allow()
+        {
             tracing::warn!(
                 why,
                 "__share_group_state cannot be created, so share groups cannot consume: see \

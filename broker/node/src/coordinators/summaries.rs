@@ -48,8 +48,10 @@ impl Coordinators {
         let mut entries = 0;
         let first = after.map_or(Bound::Unbounded, |(slot, _)| Bound::Included(*slot));
         for (slot, coordinator) in self.by_log.range((first, Bound::Unbounded)) {
-            let groups = coordinator.machine.groups().filter(|_| coordinator.is_serving());
-            let Some(groups) = groups else { continue };
+            if !coordinator.is_serving() {
+                continue;
+            }
+            let Some(groups) = coordinator.machine.groups() else { continue };
             let after = after.filter(|(at, _)| at == slot).map(|(_, id)| &**id);
             let topics = self.topics(cx);
             let now_ms = cx.core.steady_ms();

@@ -34,7 +34,10 @@ impl Corruptions {
         } else {
             !self.0.contains(&place) && cx.lines.allow()
         };
-        let Some(hosted) = cx.logs.get(slot).filter(|_| is_news) else { return };
+        if !is_news {
+            return;
+        }
+        let Some(hosted) = cx.logs.get(slot) else { return };
         let dir = cx.log_dir(slot).data.path(hosted.partition.log.dir());
         let file = format!("{}/{base_offset:020}.log", dir.display());
         tracing::error!(

@@ -68,9 +68,10 @@ impl SpaceMonitor {
     }
 
     fn measure(&mut self, cx: &mut Context<'_>, may_resume: bool) {
-        if cx.world.stopping || std::mem::replace(&mut self.is_measuring, true) {
+        if cx.world.stopping || self.is_measuring {
             return;
         }
+        self.is_measuring = true;
         let dirs = Arc::clone(&cx.shared.dirs);
         let dir = self.dir;
         cx.spawn(dir, Queue::Unordered, move || {

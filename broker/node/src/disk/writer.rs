@@ -62,7 +62,8 @@ impl DiskWriter {
         let is_urgent = || log.awaits_file() || (class == Class::Commit && log.ops_in_flight() > 0);
         if !log.has_writes() || is_urgent() {
             self.submit(cx, slot, None);
-        } else if !std::mem::replace(&mut hosted.waits_to_write[class as usize], true) {
+        } else if !hosted.waits_to_write[class as usize] {
+            hosted.waits_to_write[class as usize] = true;
             cx.disk.dirs[hosted.dir].scheduler.push(now, class, Queued::Commit(slot, class));
         }
     }
@@ -225,7 +226,8 @@ impl DiskWriter {
         let error = result.as_ref().err().map(|error| error.kind);
         if error == Some(DiskErrorKind::NoDescriptors) && !cx.world.stopping {
             cx.refused(Lack::Descriptors, Fault::Broker, &"the files of its partitions");
-            return self.retries.push((dir, token, job));
+            self.retries.push((dir, token, job));
+            return;
         }
         let work = cx.disk.in_flight.remove(DiskWorkKey::from_u64(token));
         let Some(DiskWork::Log(LogOp { slot, id, file: segment, begun, .. })) = work else {
@@ -251,7 +253,8 @@ impl DiskWriter {
         if error.is_some() && log.awaits_checkpoint() {
             self.checkpoint_retries.push(slot);
         }
-        if let (Some(error), false) = (error, log.is_failed())
+        if let Some(error) = error
+            && !log.is_failed()
             && error.kind != DiskErrorKind::NotFound
             && cx.lines.allow()
         {
@@ -267,12 +270,13 @@ impl DiskWriter {
 
     /// Opens the segments that wait for a descriptor, taking handles from idle logs as needed.
     pub fn open_waiting_segments(&mut self, cx: &mut Context<'_>) {
-        let mut evictions = 0..EVICTIONS_PER_TURN;
+        let mut evictions = 0;
         while !self.opens.is_empty() {
             if cx.disk.handles.has_room() {
                 let (slot, op) = self.opens.pop_front().expect("one waits");
                 self.submit_op(cx, slot, op, None);
-            } else if evictions.next().is_some() {
+            } else if evictions < EVICTIONS_PER_TURN {
+                evictions += 1;
                 self.evict_write_handle(cx);
             } else {
                 return;

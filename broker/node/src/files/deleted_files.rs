@@ -47,7 +47,9 @@ impl DeletedFiles {
 
     /// The next files, if they are due.
     pub fn take_due(&mut self, now_ms: i64) -> Option<Vec<PathBuf>> {
-        self.next_due_ms().filter(|due_ms| *due_ms <= now_ms)?;
+        if self.next_due_ms()? > now_ms {
+            return None;
+        }
         self.queue.pop_first().map(|(_, paths)| paths)
     }
 }

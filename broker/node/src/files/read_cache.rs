@@ -172,9 +172,15 @@ impl ReadCache {
         {
             self.take(key);
         }
-        let served = start.offset;
-        let is_reused = false;
-        self.put(start, Run { batches, end, memory_bytes, served, is_reused, used_at: now });
+        let run = Run {
+            batches,
+            end,
+            memory_bytes,
+            served: start.offset,
+            is_reused: false,
+            used_at: now,
+        };
+        self.put(start, run);
     }
 
     /// Reads batches below `upto`, starting with the batch that holds the offset `from`. They total

@@ -129,7 +129,10 @@ impl LogCleaner {
             turn(left.0).cmp(&turn(right.0)).then(left.1.total_cmp(&right.1))
         });
         cx.counters.cleanup.dirty_percent = dirtiest.map_or(0, |(_, ratio)| (ratio * 100.0) as u64);
-        let Some((slot, _)) = dirtiest.filter(|_| settings(cx).is_enabled) else { return };
+        if !settings(cx).is_enabled {
+            return;
+        }
+        let Some((slot, _)) = dirtiest else { return };
         let hosted = cx.logs.get_mut(slot).expect("it was just found");
         let of = hosted.of;
         let partition = &mut hosted.partition;

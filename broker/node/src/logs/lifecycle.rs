@@ -82,7 +82,9 @@ impl Lifecycle {
     pub fn adopt(&mut self, cx: &mut Context<'_>, log: OpenedLog) {
         let OpenedLog { of, dir, hint, opened, leftover, is_suspect } = log;
         let Some(dir) = dir else { return self.leave_homeless(cx, of, Cause::DirectoryAbsent) };
-        self.suspects.extend(is_suspect.then_some(of));
+        if is_suspect {
+            self.suspects.insert(of);
+        }
         if matches!(opened, Some(Err(OpenError::Stranded))) {
             cx.disk.dirs[dir].fences.stranded.insert(of, leftover);
         }

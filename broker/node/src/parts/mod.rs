@@ -615,11 +615,13 @@ impl Parts {
     /// Lets a read wait for the records before `end`, or skip them. Another broker's repair always
     /// skips, or two replicas with the same gap would wait for each other.
     fn gap_found(&mut self, cx: &mut Context<'_>, read: ColdRead, end: i64) {
-        match read.purpose.range().filter(|_| !self.fetches.is_for_repair(read.purpose)) {
-            Some((from, ..)) if gaps::must_fill(cx, read.slot, from..end) => {
-                cx.emit(Event::Damaged(read.slot, end - 1, read.purpose))
-            }
-            _ => self.disk.reader.skip_to(cx, read, end),
+        if let Some((from, ..)) = read.purpose.range()
+            && !self.fetches.is_for_repair(read.purpose)
+            && gaps::must_fill(cx, read.slot, from..end)
+        {
+            cx.emit(Event::Damaged(read.slot, end - 1, read.purpose));
+        } else {
+            self.disk.reader.skip_to(cx, read, end);
         }
     }
 

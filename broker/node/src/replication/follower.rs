@@ -71,7 +71,10 @@ impl Follower {
         // An open link sends keepalives even if it has no stream.
         let has_work = (has_work || self.receiving.is_some()) && broker_epoch.is_some();
         let is_ready = self.link.poll(cx.core, &cluster.resolver, has_work);
-        let Some(broker_epoch) = broker_epoch.filter(|_| is_ready) else { return };
+        if !is_ready {
+            return;
+        }
+        let Some(broker_epoch) = broker_epoch else { return };
         let link = &mut self.link;
         let followed = &mut self.followed;
         if self.receiving.is_none() && cluster.settings.pushes && link.version(&link::API).is_some()

@@ -172,10 +172,10 @@ impl Repairs {
 
     /// Ends a task. If it has repaired nothing for its reader, it is repeated later.
     fn end(&mut self, cx: &Context<'_>, task: &Task) {
-        let Some(damage) = self.damaged.get_mut(&task.slot).filter(|_| task.wanted.is_some())
-        else {
+        if task.wanted.is_none() {
             return;
-        };
+        }
+        let Some(damage) = self.damaged.get_mut(&task.slot) else { return };
         damage.retry_ms = Some(cx.core.steady_ms() + RETRY_MS);
         if task.patched.is_some() && !damage.has_failed {
             self.damaged.remove(&task.slot);
@@ -190,7 +190,9 @@ impl Repairs {
             if damage.retry_ms.take_if(|at_ms| *at_ms <= now_ms).is_none() {
                 return true;
             }
-            due.extend(damage.is_confirmed.then_some((*slot, damage.offset, damage.must_warn)));
+            if damage.is_confirmed {
+                due.push((*slot, damage.offset, damage.must_warn));
+            }
             std::mem::take(&mut damage.is_confirmed)
         });
         for (slot, offset, must_warn) in due {
@@ -323,7 +325,9 @@ impl Repairs {
         let batches = log.shared_batches(data.records.as_deref().unwrap_or_default()).to_vec();
         let aborted = data.aborted_transactions.iter().flatten();
         let aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
-        copies.extend((!batches.is_empty()).then_some(Fetched { broker, batches, aborted }));
+        if !batches.is_empty() {
+            copies.push(Fetched { broker, batches, aborted });
+        }
     }
 
     /// Starts to write the best of `copies` into the task's gap, if the log allows that now.
@@ -472,7 +476,8 @@ impl Repairs {
     fn fail(&mut self, cx: &mut Context<'_>, task: Task, why: &dyn std::fmt::Display) {
         cx.counters.replication.repairs_failed += 1;
         let damage = self.note(cx, task.slot, task.wanted.unwrap_or(task.check.offset()));
-        if !std::mem::replace(&mut damage.has_failed, true) {
+        if !damage.has_failed {
+            damage.has_failed = true;
             let file = cx.log_dir(task.slot).data.path(task.check.path());
             let position = task.check.position();
             let file = file.display();

@@ -159,7 +159,8 @@ impl OffsetLookups {
             && self.postponed_count < POSTPONED_MAX
         {
             self.postponed_count += request.lookups.len();
-            return self.postponed.push(request);
+            self.postponed.push(request);
+            return;
         }
         let Postponed { origin, lookups, places, .. } = request;
         let timed_out = |lookup| OffsetFound::error(lookup, ErrorCode::RequestTimedOut);

@@ -244,7 +244,10 @@ impl Settlements {
         number: u64,
         answer: Result<Answer, ErrorCode>,
     ) {
-        let Some(round) = self.round.as_mut().filter(|_| number == self.rounds) else { return };
+        if number != self.rounds {
+            return;
+        }
+        let Some(round) = self.round.as_mut() else { return };
         let answer = answer.map(txn::Inquire::response);
         for (at, (_, finding)) in round.findings.iter_mut().enumerate() {
             *finding = Finding::in_answer(&answer, at).max(*finding);

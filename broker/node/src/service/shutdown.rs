@@ -30,9 +30,10 @@ pub struct Shutdown {
 impl Shutdown {
     /// Begins the shutdown. The shard starts no new work after this.
     pub fn begin(cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
-        if std::mem::replace(&mut cx.world.stopping, true) {
+        if cx.world.stopping {
             return;
         }
+        cx.world.stopping = true;
         parts.fetches.stop(cx);
         parts.shares.requests.end_fetches(cx);
         parts.coordinators.unload_all(cx);
@@ -47,9 +48,10 @@ impl Shutdown {
     /// Records that this shard has answered all produce requests, so it forwards no more records.
     /// The last shard to get here wakes the others, which may be waiting only for this.
     fn note_answered(&mut self, cx: &mut Context<'_>) {
-        if std::mem::replace(&mut self.has_answered, true) {
+        if self.has_answered {
             return;
         }
+        self.has_answered = true;
         if cx.shared.answering.fetch_sub(1, Ordering::AcqRel) == 1 {
             let shard = cx.world.shard;
             for other in ShardId::all(cx.shared.config.shards).filter(|&it| it != shard) {

@@ -86,8 +86,10 @@ impl Backups {
 
     /// Begins the round that has been due for the longest time, unless one is under way.
     fn begin_round(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators) {
-        let is_free = self.round.is_none() && !cx.world.stopping;
-        let Some(generation) = cx.shared.tier.generation().filter(|_| is_free) else { return };
+        if self.round.is_some() || cx.world.stopping {
+            return;
+        }
+        let Some(generation) = cx.shared.tier.generation() else { return };
         let now_ms = cx.core.steady_ms();
         // The backup of the metadata notes the other brokers' retention, unless they stay silent.
         let is_surveyed = !cx.world.holds.is_incomplete || !cx.world.holds.overdue.is_empty();
@@ -186,8 +188,10 @@ fn head_of(
     let Subject::Offsets(incarnation) = subject else {
         return Some(Head::of_metadata(image, generation, wall_ms));
     };
-    let is_live = coordinators.is_running(incarnation);
-    let partition = &cx.logs.get(incarnation.slot).filter(|_| is_live)?.partition;
+    if !coordinators.is_running(incarnation) {
+        return None;
+    }
+    let partition = &cx.logs.get(incarnation.slot)?.partition;
     let stamp =
         Stamp { generation, epoch: partition.leader_epoch, offset: partition.log.end_offset() };
     Some(Head::of_offsets(&image.cluster_id, partition.topic.id, stamp, wall_ms))

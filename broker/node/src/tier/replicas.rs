@@ -138,7 +138,8 @@ impl TieredReplicas {
         self.knows_owner = cx.shared.tier.generation().is_some();
         let answers = cx.shared.tier.traffic.figures().requests.iter().sum();
         let goes_well = cx.shared.status.lock().bucket.iter().all(|it| it.problem.is_none());
-        if std::mem::replace(&mut self.early_answers, answers) < answers && goes_well {
+        let answers_before = std::mem::replace(&mut self.early_answers, answers);
+        if answers_before < answers && goes_well {
             self.last_answer_ms = cx.core.steady_ms();
         }
     }
@@ -285,7 +286,9 @@ impl TieredReplicas {
     fn read_parts(&mut self, cx: &mut Context<'_>) {
         let (part_bytes, parts_max) = cx.shared.config.upload_parts();
         let mut at = 0;
-        while let Some(&slot) = self.uploading.get(at).filter(|_| self.parts < parts_max) {
+        while self.parts < parts_max
+            && let Some(&slot) = self.uploading.get(at)
+        {
             let Some(tier) = tier_in(cx, slot).filter(|tier| tier.is_uploading()) else {
                 self.uploading.remove(at);
                 continue;

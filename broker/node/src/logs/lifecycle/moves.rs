@@ -103,7 +103,8 @@ impl Moves {
     /// Once a second: finds the new requests, and goes on with all moves.
     pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
         let homes = cx.shared.dirs.homes();
-        if std::mem::replace(&mut self.requests_seen, homes.requests) != homes.requests {
+        if self.requests_seen != homes.requests {
+            self.requests_seen = homes.requests;
             let own = homes.all().filter(|(_, it)| it.shard == cx.world.shard);
             self.wanted.extend(own.filter(|(_, it)| it.wanted != it.dir).map(|(of, _)| of));
         }
@@ -196,9 +197,7 @@ impl Moves {
             .homes()
             .set_future(of, Some(Future { dir: route.target, ..Future::default() }));
         start_step(cx, &route, copy.clone(), None, 0);
-        let stage = Stage::Copying;
-        let visit = None;
-        self.running.insert(of, Move { route, slot, copy, stage, visit });
+        self.running.insert(of, Move { route, slot, copy, stage: Stage::Copying, visit: None });
         true
     }
 

@@ -121,13 +121,18 @@ impl Queues {
 
     /// Gives the next batch to a helper, if one is free.
     fn start_check(&mut self, cx: &mut Context<'_>) {
-        let Some(&of) = self.unchecked.front().filter(|_| !self.is_checking) else { return };
+        if self.is_checking {
+            return;
+        }
+        let Some(&of) = self.unchecked.front() else { return };
         let hosted = match cx.world.place(of) {
             Some(Place::Leader(slot)) => cx.logs.get(slot),
             _ => None,
         };
         let Some(rules) = hosted.map(|it| it.partition.rules) else {
-            return self.blocked.extend(self.unchecked.pop_front());
+            self.unchecked.pop_front();
+            self.blocked.push_back(of);
+            return;
         };
         let take = |checks| (checks < CHECKS_MAX).then_some(checks + 1);
         if cx.shared.pressure.checks.fetch_update(Relaxed, Relaxed, take).is_err() {
@@ -233,7 +238,8 @@ impl Produces {
             if *work == 0 {
                 queue.line_of(held.offer.stage).push_front(held);
                 self.queues.by_partition.insert(of, queue);
-                return self.queues.blocked.push_back(of);
+                self.queues.blocked.push_back(of);
+                return;
             }
             held.terms.allowance.work = *work;
             let tried = self.attempt(cx, held.offer, place, &mut held.terms, Some(&held.records));
