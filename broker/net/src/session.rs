@@ -170,7 +170,7 @@ pub struct Session<S> {
     pub closing: bool,
     /// The sequence number of a pending request whose reply may be large. Later requests wait until
     /// it is answered.
-    alone: Option<u64>,
+    blocking_request: Option<u64>,
 
     /// The state of the output at the last tick.
     pub output_seen: OutputSeen,
@@ -205,7 +205,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             encoded: Encoded::default(),
             stalled: None,
             closing: false,
-            alone: None,
+            blocking_request: None,
 
             output_seen: OutputSeen::default(),
             input_seen: InputSeen::default(),
@@ -327,13 +327,13 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     pub fn hold_behind(&mut self, sequence: u64) {
         let index = sequence.checked_sub(self.first).and_then(|index| usize::try_from(index).ok());
         if matches!(index.and_then(|index| self.slots.get(index)), Some(Slot::Waiting(_))) {
-            self.alone = Some(sequence);
+            self.blocking_request = Some(sequence);
         }
     }
 
     /// Whether the next request has to wait for the answer to one before it.
     pub fn is_held(&self) -> bool {
-        self.alone.is_some()
+        self.blocking_request.is_some()
     }
 
     /// Bytes of replies that wait for an earlier one.
@@ -360,7 +360,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     /// Stores the reply to request `sequence`; `None` means that nothing is sent. Returns the value
     /// that was passed to [`Session::begin`].
     pub fn answer(&mut self, sequence: u64, reply: Option<Reply<S>>) -> Started {
-        self.alone.take_if(|alone| *alone == sequence);
+        self.blocking_request.take_if(|it| *it == sequence);
         let index = sequence.checked_sub(self.first).expect("a request is answered once");
         // The oldest request's reply is sent at once, so it does not count as queued.
         let bytes = if index == 0 { 0 } else { reply.as_ref().map_or(0, Reply::size) };

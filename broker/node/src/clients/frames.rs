@@ -55,7 +55,9 @@ impl Clients {
         let mut rest = bytes;
         if session.input_bytes() > 0 {
             match session.complete(rest, frame_max) {
-                Err(error) => return self.refuse(cx, conn, &self.logins.explain(conn, error)),
+                Err(error) => {
+                    return self.abort_connection(cx, conn, &self.logins.explain(conn, error));
+                }
                 Ok((_, false)) => return,
                 Ok((moved, true)) => rest = &rest[moved..],
             }
@@ -111,7 +113,7 @@ impl Clients {
                 Ok(Some(size)) if size <= rest.len() => size,
                 Ok(_) => return used,
                 Err(error) => {
-                    self.refuse(cx, conn, &self.logins.explain(conn, error));
+                    self.abort_connection(cx, conn, &self.logins.explain(conn, error));
                     return bytes.len();
                 }
             };
@@ -145,7 +147,7 @@ impl Clients {
             return Frame::Closed;
         }
         let row = table::find(ListenerKind::Broker, prefix.key);
-        if let Some(why) = self.must_wait(cx, parts, conn, row, frame) {
+        if let Err(why) = self.try_admit(cx, parts, conn, row, frame) {
             return Frame::Held(why);
         }
         let Some(row @ &Row { api, .. }) = row else {
@@ -252,19 +254,20 @@ impl Clients {
         Frame::Handled
     }
 
-    /// Whether the next request of `conn`, which is in `frame`, has to wait, and for what.
-    pub(super) fn must_wait(
+    /// Admits the next request of `conn`, which is in `frame`, or says what it has to wait for.
+    /// This spends the connection's share of the turn.
+    pub(super) fn try_admit(
         &mut self,
         cx: &mut Context<'_>,
         parts: &mut Parts,
         conn: ConnId,
         row: Option<&Row>,
         frame: &[u8],
-    ) -> Option<Stall> {
+    ) -> Result<(), Stall> {
         if self.throttles.is_throttled(conn) {
-            return Some(Stall::Throttle);
+            return Err(Stall::Throttle);
         }
-        let session = self.sessions.get_mut(&conn)?;
+        let Some(session) = self.sessions.get_mut(&conn) else { return Ok(()) };
         let bytes = frame.len() + session.landed_bytes();
         // A follower's confirmations must not wait for the pushes that are queued for it.
         let pushes_max = if row.is_some_and(Row::is_link) { windows_bytes_max(cx) } else { 0 };
@@ -275,17 +278,19 @@ impl Clients {
             // A consumer gets more records only when the kernel has taken its earlier ones.
             || (row.is_some_and(Row::reads_records) && cx.core.queued_bytes(conn) > OUTPUT_SMALL)
         {
-            return Some(Stall::Replies);
+            return Err(Stall::Replies);
         }
         if !session.share.take(self.turn, bytes) {
-            return Some(Stall::Turn);
+            return Err(Stall::Turn);
         }
-        let row = row?;
+        let Some(row) = row else { return Ok(()) };
         if let Some(need) = self.lines.unmet_need(cx, parts, conn, session, row, frame) {
-            return Some(Stall::Need(need));
+            return Err(Stall::Need(need));
         }
-        (pacing::applies(row, bytes) && !self.pacing.admit(conn, session.peer.ip(), bytes))
-            .then_some(Stall::Pace)
+        if pacing::applies(row, bytes) && !self.pacing.admit(conn, session.peer.ip(), bytes) {
+            return Err(Stall::Pace);
+        }
+        Ok(())
     }
 
     /// Holds `conn` back: nothing more is received until its turn comes.
@@ -336,8 +341,8 @@ impl Clients {
                 session.share.renew();
             }
             self.unstall(cx, parts, conn);
-            let had = self.sessions.get_mut(&conn).map(|session| session.share.renew());
-            let (frames, bytes) = had.unwrap_or_default();
+            let usage = self.sessions.get_mut(&conn).map(|session| session.share.renew());
+            let (frames, bytes) = usage.unwrap_or_default();
             self.rotation.spend(frames, bytes);
         }
         while let Some(conn) = self.pacing.resume() {
@@ -384,7 +389,7 @@ impl Clients {
         while let Some((conn, what)) = cx.outbox.to_clients.pop_front() {
             match what {
                 ToClient::Reply(sequence, reply) => self.reply(cx, conn, sequence, reply),
-                ToClient::Close(why) => self.refuse(cx, conn, &why),
+                ToClient::Close(why) => self.abort_connection(cx, conn, &why),
             }
         }
     }
@@ -399,7 +404,7 @@ impl Clients {
         mut reply: Option<Reply<Slice>>,
     ) {
         if reply.as_ref().is_some_and(|reply| reply.bytes.is_empty()) {
-            return self.refuse(cx, conn, "the response exceeds the maximum frame size");
+            return self.abort_connection(cx, conn, "the response exceeds the maximum frame size");
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         self.throttles.replying(cx, conn, sequence, reply.as_mut());
@@ -434,19 +439,19 @@ impl Clients {
     }
 
     fn close_frame(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) -> Frame {
-        self.refuse(cx, conn, why);
+        self.abort_connection(cx, conn, why);
         Frame::Closed
     }
 
     /// Closes a connection whose client broke the protocol, with one line that says how.
-    pub fn refuse(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) {
+    pub fn abort_connection(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         if session.closing {
             return;
         }
         session.closing = true;
         cx.counters.refused(Refused::Protocol);
-        if cx.lines.allow() {
+        if cx.log_limiter.allow() {
             tracing::warn!(peer = %session.peer, why, "connection refused");
         }
         cx.core.abort(conn);

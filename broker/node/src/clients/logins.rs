@@ -85,7 +85,7 @@ impl Logins {
 }
 
 fn record(cx: &mut Context<'_>, login: &Login, peer: SocketAddr, event: &Event) {
-    record_login(event, &login.settings().listener, peer.ip(), &cx.shared.status, cx.lines);
+    record_login(event, &login.settings().listener, peer.ip(), &cx.shared.status, cx.log_limiter);
 }
 
 impl Clients {
@@ -100,9 +100,9 @@ impl Clients {
     ) -> Frame {
         let login = self.logins.of.get(&conn).map(|(login, _)| login);
         if login.is_some_and(|login| !login.admits(cx.core.steady_ms(), frame)) {
-            return match self.must_wait(cx, parts, conn, None, frame) {
-                Some(why) => Frame::Held(why),
-                None => self.advance_login(cx, conn, frame),
+            return match self.try_admit(cx, parts, conn, None, frame) {
+                Err(why) => Frame::Held(why),
+                Ok(()) => self.advance_login(cx, conn, frame),
             };
         }
         let is_unauthenticated = login.is_some_and(|login| !login.is_complete());

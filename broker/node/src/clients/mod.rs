@@ -125,7 +125,7 @@ impl Clients {
         match tls.expect("its listener has TLS").principal(subject) {
             Ok(Some(principal)) => session.principal = Rc::new(principal),
             Ok(None) => {}
-            Err(why) => self.refuse(cx, conn, &why.to_string()),
+            Err(why) => self.abort_connection(cx, conn, &why.to_string()),
         }
     }
 
@@ -197,7 +197,7 @@ impl Clients {
             self.census.of(session.listener).closed += 1;
             self.input.left(conn, &session);
             cx.readers.closed(conn);
-            if matches!(why, CloseReason::Tls(_)) && cx.lines.allow() {
+            if matches!(why, CloseReason::Tls(_)) && cx.log_limiter.allow() {
                 tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");
             }
             self.logins.closed(conn);

@@ -225,7 +225,7 @@ impl Throttles {
         }
         let Some(throttle) = throttle else { return };
         cx.counters.throttled(throttle);
-        if !std::mem::replace(&mut metered.is_logged, true) && cx.lines.allow() {
+        if !std::mem::replace(&mut metered.is_logged, true) && cx.log_limiter.allow() {
             let cut = |name: &str| name.chars().take(200).collect::<String>();
             let user = cut(&metered.client.0);
             let client_id = cut(&metered.client.1);

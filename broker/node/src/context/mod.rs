@@ -65,7 +65,7 @@ pub struct Common {
     readers: Readers,
     outbox: Outbox,
     counters: Counters,
-    lines: LogLimiter,
+    log_limiter: LogLimiter,
 }
 
 impl Common {
@@ -99,7 +99,7 @@ impl Common {
             disk: DiskState::new(shared.dirs.open.len()),
             shared,
             counters: Counters::default(),
-            lines: LogLimiter::default(),
+            log_limiter: LogLimiter::default(),
         }
     }
 
@@ -116,7 +116,7 @@ impl Common {
             readers: &mut self.readers,
             outbox: &mut self.outbox,
             counters: &mut self.counters,
-            lines: &mut self.lines,
+            log_limiter: &mut self.log_limiter,
         }
     }
 }
@@ -144,7 +144,7 @@ pub struct Context<'a> {
     /// Metrics.
     pub counters: &'a mut Counters,
     /// Limits the log lines that clients can cause.
-    pub lines: &'a mut LogLimiter,
+    pub log_limiter: &'a mut LogLimiter,
 }
 
 impl<'a> Context<'a> {

@@ -35,7 +35,7 @@ impl Coordinators {
     ) {
         let failures = forward::not_created(names, result);
         if let Some((topic, reason)) = failures.first()
-            && cx.lines.allow()
+            && cx.log_limiter.allow()
         {
             tracing::warn!(
                 group = group_id,

@@ -139,7 +139,7 @@ impl ShareStateCalls {
                 return;
             }
             cx.counters.share_state.unavailable += 1;
-            if cx.lines.allow() {
+            if cx.log_limiter.allow() {
                 let share_partition = pending.key.to_string();
                 let why = message.as_deref();
                 tracing::warn!(share_partition, %code, why, "the share coordinator is unavailable");
@@ -195,7 +195,7 @@ impl ShareStateCalls {
         self.creation = Creation::PausedUntil(cx.core.now() + CREATION_PAUSE);
         let failure = forward::not_created(vec![Kind::Shares.topic().into()], result).pop();
         if let Some((_, why)) = failure
-            && cx.lines.allow()
+            && cx.log_limiter.allow()
         {
             tracing::warn!(
                 why,

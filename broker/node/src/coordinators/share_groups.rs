@@ -58,7 +58,7 @@ impl Coordinators {
             return;
         }
         if let Some(error) = results.values().find_map(|it| it.as_ref().err())
-            && cx.lines.allow()
+            && cx.log_limiter.allow()
         {
             tracing::warn!(
                 group = &*group_id,

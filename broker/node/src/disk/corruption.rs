@@ -32,7 +32,7 @@ impl Corruptions {
         let is_news = if self.0.len() < PLACES_MAX {
             self.0.insert(place)
         } else {
-            !self.0.contains(&place) && cx.lines.allow()
+            !self.0.contains(&place) && cx.log_limiter.allow()
         };
         if !is_news {
             return;

@@ -236,7 +236,7 @@ impl DiskReader {
             // The segment was deleted after the read was planned, so ask the log for a new plan.
             return self.read_again(cx, read.clone());
         }
-        if cx.lines.allow() {
+        if cx.log_limiter.allow() {
             let dir = cx.logs.get(read.slot).map(|h| h.partition.log.dir().to_path_buf());
             tracing::error!(partition = ?dir, %error, "a read failed");
         }

@@ -256,7 +256,7 @@ impl DiskWriter {
         if let Some(error) = error
             && !log.is_failed()
             && error.kind != DiskErrorKind::NotFound
-            && cx.lines.allow()
+            && cx.log_limiter.allow()
         {
             let dir = log.dir().display();
             tracing::warn!(
@@ -388,9 +388,9 @@ fn run_blocking(
         DiskKind::Create { path: name, size, durable } => {
             let (io, lease) = lease.expect("a segment is opened with a lease");
             let file = open_segment(data, &path(name), io, OpenMode::Create)?;
-            let now = file.size()?;
-            if now < *size {
-                ignore_no_space(file.allocate(now, *size))?;
+            let current_size = file.size()?;
+            if current_size < *size {
+                ignore_no_space(file.allocate(current_size, *size))?;
             }
             if *durable {
                 data.sync_dir(dir)?;

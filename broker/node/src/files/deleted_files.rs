@@ -4,6 +4,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+/// A time on the steady clock that has always been reached.
+const DUE_NOW: i64 = 0;
+
 /// The deleted files of one shard in one log directory.
 #[derive(Debug, Default)]
 pub struct DeletedFiles {
@@ -25,8 +28,8 @@ impl DeletedFiles {
 
     /// Space is short: makes all queued files due, and asks for a retention check.
     pub fn hurry(&mut self) {
-        let waiting = self.queue.split_off(&(1, Vec::new()));
-        self.queue.extend(waiting.into_iter().map(|(_, paths)| (0, paths)));
+        let waiting = self.queue.split_off(&(DUE_NOW + 1, Vec::new()));
+        self.queue.extend(waiting.into_iter().map(|(_, paths)| (DUE_NOW, paths)));
         self.is_hurried = true;
     }
 

@@ -272,7 +272,7 @@ impl LogCleaner {
             }
             Err(CleanError::Disk(error)) => {
                 self.postponed.insert(slot, cx.core.steady_ms());
-                if cx.lines.allow() {
+                if cx.log_limiter.allow() {
                     tracing::warn!(%partition, %error, "compaction failed and will be retried");
                 }
             }

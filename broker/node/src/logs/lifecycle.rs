@@ -333,7 +333,7 @@ impl Lifecycle {
                 let why = "the leader lacks them (an unclean election) or has deleted them";
                 tracing::warn!(%partition, log_end, ?truncation, why, "dropping committed records")
             }
-            false if cx.lines.allow() => {
+            false if cx.log_limiter.allow() => {
                 tracing::info!(%partition, log_end, ?truncation, "truncating to follow the leader")
             }
             false => {}

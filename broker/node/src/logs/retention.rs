@@ -148,7 +148,7 @@ impl RetentionChecks {
             Ok(()) => return self.remove(cx, dir, paths),
             Err(error) => error,
         };
-        if cx.lines.allow() {
+        if cx.log_limiter.allow() {
             tracing::warn!(?paths, %error, "deleted files cannot be removed: retrying");
         }
         cx.disk.dirs[dir].deleted_files.schedule(paths, cx.core.steady_ms() + RETRY_MS);

@@ -77,7 +77,7 @@ pub enum ProduceFor {
     Request(ProduceKey, Acks),
     /// The request has acks = 0, so no response is sent. This connection is closed if any part is
     /// refused (rule 11 of `wire/PROTOCOL.md`).
-    Nobody(ConnId),
+    AcksZero(ConnId),
 }
 
 /// The parts of a produce request whose partitions another shard owns.

@@ -130,7 +130,7 @@ impl Followed {
     /// Leaves a partition out for a while, and logs `why` if its failures last.
     pub fn fail(&mut self, cx: &mut Context<'_>, of: TopicPartition, why: &dyn Display) {
         let failures = self.schedule.count_failure(of);
-        if failures == FAILURES_LOGGED && cx.lines.allow() {
+        if failures == FAILURES_LOGGED && cx.log_limiter.allow() {
             let topic = cx.world.image.topic(of.topic).map(|it| &*it.name);
             let leader = self.leader;
             tracing::warn!(
@@ -148,7 +148,7 @@ impl Followed {
     pub fn refuse_damaged(&mut self, cx: &mut Context<'_>, of: TopicPartition, why: &dyn Display) {
         cx.counters.replication.damaged_transfers += 1;
         let failures = self.schedule.count_failure(of);
-        if [1, FAILURES_LOGGED].contains(&failures) && cx.lines.allow() {
+        if [1, FAILURES_LOGGED].contains(&failures) && cx.log_limiter.allow() {
             tracing::warn!(
                 topic = cx.world.image.topic(of.topic).map(|it| &*it.name),
                 partition = of.index,

@@ -118,7 +118,7 @@ impl Follower {
             && self.has_partitions()
         {
             cx.counters.replication.connection_failures += 1;
-            if self.link.failures() == 1 && cx.lines.allow() {
+            if self.link.failures() == 1 && cx.log_limiter.allow() {
                 let leader = self.followed.leader;
                 tracing::warn!(leader, why, "cannot replicate from a leader: retrying");
             }

@@ -395,7 +395,7 @@ impl Repairs {
         cx.counters.replication.repairs += 1;
         let partition = log.dir().display();
         let offset = task.check.offset();
-        if cx.lines.allow() {
+        if cx.log_limiter.allow() {
             let what = "fetched missing records from another replica: check this disk";
             tracing::warn!(%partition, offset, "{what}");
         }

@@ -24,7 +24,7 @@ pub fn propose_isr(cx: &mut Context<'_>, slot: LogKey) {
             hosted.partition.followers().iter().filter(|it| it.is_in_sync).map(|it| it.id);
         let lagging: Vec<_> =
             in_sync.filter(|id| change.followers.iter().all(|it| it.0 != *id)).collect();
-        if !lagging.is_empty() && cx.lines.allow() {
+        if !lagging.is_empty() && cx.log_limiter.allow() {
             let partition = hosted.partition.log.dir().display();
             tracing::warn!(%partition, ?lagging, "removing lagging followers from the ISR");
         }
@@ -37,7 +37,7 @@ pub fn propose_isr(cx: &mut Context<'_>, slot: LogKey) {
 pub fn check_divergence(cx: &mut Context<'_>, slot: LogKey, replica_id: i32, last_epoch: i32) {
     if let Some(partition) = cx.logs.get(slot).map(|hosted| &hosted.partition)
         && last_epoch == partition.leader_epoch
-        && cx.lines.allow()
+        && cx.log_limiter.allow()
     {
         let dir = partition.log.dir().display();
         let end = partition.log.end_offset();

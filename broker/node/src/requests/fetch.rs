@@ -205,7 +205,7 @@ impl PendingFetch {
         let mut is_opening = false;
         for ((fetch, place), result) in self.fetches.iter_mut().zip(&self.results) {
             is_opening |= result.error == ErrorCode::NotLeaderOrFollower
-                && opening::follow(cx, fetch.from, place);
+                && opening::refresh_place(cx, fetch.from, place);
         }
         // Producers of other partitions wait for a follower's fetch.
         let is_of_consumer =

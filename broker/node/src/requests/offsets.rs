@@ -131,7 +131,7 @@ impl OffsetLookups {
         self.postponed_count = 0;
         for mut request in std::mem::take(&mut self.postponed) {
             for (lookup, place) in request.lookups.iter().zip(&mut request.places) {
-                opening::follow(cx, lookup.of, place);
+                opening::refresh_place(cx, lookup.of, place);
             }
             self.begin_or_postpone(cx, request);
         }

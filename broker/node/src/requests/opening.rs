@@ -25,7 +25,11 @@ pub fn will_lead(cx: &Context<'_>, of: TopicPartition) -> bool {
 
 /// Brings the `place` of one of this shard's leaders up to date. Says whether a request that has
 /// failed at the old place is worth another attempt.
-pub fn follow(cx: &Context<'_>, of: TopicPartition, place: &mut Result<Place, ErrorCode>) -> bool {
+pub fn refresh_place(
+    cx: &Context<'_>,
+    of: TopicPartition,
+    place: &mut Result<Place, ErrorCode>,
+) -> bool {
     let Ok(old @ (Place::Opening | Place::Leader(_))) = *place else { return false };
     *place = cx.world.place(of).unwrap_or(Place::NoReplica).if_owned();
     (*place == Ok(Place::Opening) || *place != Ok(old)) && will_lead(cx, of)

@@ -67,7 +67,7 @@ use crate::requests::saturation::Saturation;
 
 /// Who gets the results of a produce request.
 #[derive(Clone, Copy, Debug)]
-enum Producer {
+enum Requester {
     Client(ReplyTo),
     /// The share partition with this key, which writes dead letters.
     Share(SharePartitionKey),
@@ -77,7 +77,7 @@ enum Producer {
 /// have one partition and need no extra allocation.
 #[derive(Debug)]
 struct PendingProduce {
-    to: Producer,
+    to: Requester,
     acks: Acks,
     /// Each topic, with the number of entries that belong to it.
     topics: SmallVec<[(Arc<TopicName>, usize); 1]>,
@@ -97,37 +97,42 @@ enum Stage {
 
 /// A batch on its way to a partition of this shard, without its bytes.
 #[derive(Clone, Copy)]
-struct Offer {
+struct IncomingBatch {
     to: TopicPartition,
     /// Who is notified when the batch is durable.
     waiter: Waiter,
     stage: Stage,
 }
 
-impl Offer {
+impl IncomingBatch {
     /// The batch at position `entry` of a `request` that waits on `shard`.
-    fn received(to: TopicPartition, shard: ShardId, request: ProduceKey, entry: u32) -> Offer {
+    fn received(
+        to: TopicPartition,
+        shard: ShardId,
+        request: ProduceKey,
+        entry: u32,
+    ) -> IncomingBatch {
         let what = WaitsFor::Produce(request);
         let waiter = Waiter { what, shard, entry, base_offset: -1, log_append_time: -1 };
-        Offer { to, waiter, stage: Stage::Received }
+        IncomingBatch { to, waiter, stage: Stage::Received }
     }
 }
 
 /// Why a batch is not in its log.
-enum Setback {
+enum NotAppended {
     /// The cause is transient, so the batch has to be tried again.
     Wait(Wait),
     Refused(ProduceError),
 }
 
-impl From<ProduceError> for Setback {
-    fn from(refusal: ProduceError) -> Setback {
-        Setback::Refused(refusal)
+impl From<ProduceError> for NotAppended {
+    fn from(refusal: ProduceError) -> NotAppended {
+        NotAppended::Refused(refusal)
     }
 }
 
 /// The parameters and state shared by all appends of one request.
-struct Terms {
+struct AppendParams {
     on_behalf: ProduceFor,
     allowance: Allowance,
     acks: Acks,
@@ -143,14 +148,18 @@ struct Terms {
     landed: Option<Landing>,
 }
 
-impl Terms {
-    fn new(on_behalf: ProduceFor, version: i16, transactional_id: Option<Arc<str>>) -> Terms {
-        Terms {
+impl AppendParams {
+    fn new(
+        on_behalf: ProduceFor,
+        version: i16,
+        transactional_id: Option<Arc<str>>,
+    ) -> AppendParams {
+        AppendParams {
             on_behalf,
             allowance: Allowance::WHOLE,
             acks: match on_behalf {
                 ProduceFor::Request(_, acks) => acks,
-                ProduceFor::Nobody(_) => Acks::None,
+                ProduceFor::AcksZero(_) => Acks::None,
             },
             version,
             problems_left: RECORD_ERRORS_MAX,
@@ -162,14 +171,14 @@ impl Terms {
     }
 
     /// Splits off the parameters of one batch that has to wait.
-    fn for_later(&mut self) -> Terms {
+    fn for_later(&mut self) -> AppendParams {
         let problems_left = self.problems_left.min(validate::RECORD_PROBLEMS_MAX);
         self.problems_left -= problems_left;
-        Terms {
+        AppendParams {
             allowance: self.allowance.for_later(),
             problems_left,
             is_overtaking: self.is_overtaking,
-            ..Terms::new(self.on_behalf, self.version, self.transactional_id.clone())
+            ..AppendParams::new(self.on_behalf, self.version, self.transactional_id.clone())
         }
     }
 
@@ -197,7 +206,7 @@ enum RequestError {
 }
 
 /// The state of a request while its partitions are being processed.
-struct Plan<'a> {
+struct RequestState<'a> {
     /// The request's body.
     body: &'a [u8],
     /// The same bytes in a form that other shards can hold, once one of them needs it.
@@ -205,7 +214,7 @@ struct Plan<'a> {
     pending: PendingProduce,
     /// The key under which the request will wait.
     key: ProduceKey,
-    terms: Terms,
+    params: AppendParams,
     error: Option<RequestError>,
     /// Whether the client may write to the coordinators' topics.
     is_admin: bool,
@@ -253,12 +262,7 @@ fn count_refusal(cx: &mut Context<'_>, to: TopicPartition) {
 
 /// What a batch of `bytes` has to wait for before the log in `slot` can take it. This first
 /// tries to free memory for the batch.
-fn passing_obstacle(
-    cx: &mut Context<'_>,
-    slot: LogKey,
-    stage: Stage,
-    bytes: usize,
-) -> Option<Wait> {
+fn transient_wait(cx: &mut Context<'_>, slot: LogKey, stage: Stage, bytes: usize) -> Option<Wait> {
     // Each partition of a request may begin a chunk, however small its batch is.
     let has_memory = cx.make_room_for_records(bytes) || cx.core.pool().free_bytes() > 0;
     let hosted = cx.logs.get(slot)?;
@@ -283,8 +287,8 @@ fn passing_obstacle(
 
 fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
     let to = match pending.to {
-        Producer::Client(to) => to,
-        Producer::Share(key) => {
+        Requester::Client(to) => to,
+        Requester::Share(key) => {
             return cx.emit(ShareEvent::DeadLettersWritten(key, pending.entries[0].error));
         }
     };
@@ -319,7 +323,7 @@ fn wait_for_acks(
 
 /// Whether a batch was received into a separate chunk at exactly the position that its log needs,
 /// so that the log can adopt the chunk without a copy.
-fn lies_in_place(
+fn has_landed_in_place(
     partition: &Partition<LogMemory>,
     now_ms: i64,
     batch: &Batch<'_>,
@@ -351,7 +355,7 @@ fn reserve_disk_space(
 
 /// Refuses a batch for which no disk space was reserved, or that would overtake a refused one.
 fn admit_in_order(
-    early: &mut EarlyProducers,
+    sequences: &mut EarlyProducers,
     hosted: &Hosted,
     header: &BatchHeader,
     is_overtaking: bool,
@@ -360,10 +364,10 @@ fn admit_in_order(
 ) -> Result<(), ProduceError> {
     // A log that knows the producer detects sequence gaps itself.
     let is_unknown = || hosted.partition.log.producers().get(header.producer_id).is_none();
-    let overtakes = (early.must_wait(hosted.of, header) || is_overtaking) && is_unknown();
+    let overtakes = (sequences.must_wait(hosted.of, header) || is_overtaking) && is_unknown();
     if let Err(why) = reserved {
         if is_unknown() {
-            early.refused(hosted.of, header, steady_ms);
+            sequences.refused(hosted.of, header, steady_ms);
         }
         return Err(ProduceError::new(ErrorCode::KafkaStorageError, why));
     }
@@ -384,9 +388,9 @@ pub struct Produces {
     verifications: Slab<VerificationKey, PendingVerification>,
     /// Records of other shards that wait for memory, oldest first. They count in their senders'
     /// accounts, which bounds this queue and holds their producers back.
-    backlog: VecDeque<(ShardId, Forwarded)>,
+    forwarded: VecDeque<(ShardId, Forwarded)>,
     /// Producers whose batches were refused while their log was not open or the disk was full.
-    early: EarlyProducers,
+    refused_sequences: EarlyProducers,
     /// The same for partitions that were not in this broker's metadata yet.
     unknown: UnknownPartitions,
     /// Decompresses batches, one at a time.
@@ -413,7 +417,7 @@ impl Produces {
             None => (None, None),
         };
         let pending = PendingProduce {
-            to: Producer::Client(request.reply_to()),
+            to: Requester::Client(request.reply_to()),
             acks: acks_of(view.acks()).unwrap_or(Acks::Leader),
             topics: SmallVec::with_capacity(view.topics().len()),
             entries: SmallVec::new(),
@@ -426,13 +430,16 @@ impl Produces {
         };
         let transactional_id = view.transactional_id().map(Arc::from);
         let on_behalf = match pending.acks {
-            Acks::None => ProduceFor::Nobody(request.conn),
+            Acks::None => ProduceFor::AcksZero(request.conn),
             acks => ProduceFor::Request(self.pending.next_key(), acks),
         };
-        let mut plan = Plan {
+        let mut state = RequestState {
             body: request.body,
             shared_body,
-            terms: Terms { landed, ..Terms::new(on_behalf, request.version, transactional_id) },
+            params: AppendParams {
+                landed,
+                ..AppendParams::new(on_behalf, request.version, transactional_id)
+            },
             pending,
             key: self.pending.next_key(),
             is_admin: produce::may_write_internal(&authorizer, request.client_id),
@@ -441,20 +448,20 @@ impl Produces {
         };
         prefetch::for_request(cx, view, request.version);
         for topic in view.topics() {
-            self.produce_topic(cx, request, &mut plan, &topic);
+            self.produce_topic(cx, request, &mut state, &topic);
         }
-        let Plan { pending, key, remote, mut terms, .. } = plan;
+        let RequestState { pending, key, remote, mut params, .. } = state;
         let timeout = Duration::from_millis(u64::try_from(view.timeout_ms()).unwrap_or(0));
         self.park(cx, pending, key, timeout);
         for (shard, parts) in remote.into_groups() {
-            let transactional_id = terms.transactional_id.clone();
-            let version = terms.version;
+            let transactional_id = params.transactional_id.clone();
+            let version = params.version;
             let forwarded = Forwarded { on_behalf, version, transactional_id, parts };
             cx.post(shard, Message::Produce(forwarded));
         }
-        self.verify(cx, &mut terms);
-        self.client_work += REQUEST_WORK - terms.allowance.work;
-        terms.allowance.inflated as usize
+        self.verify(cx, &mut params);
+        self.client_work += REQUEST_WORK - params.allowance.work;
+        params.allowance.inflated as usize
     }
 
     /// Appends dead letters to a partition that this broker leads, like a client's batch.
@@ -463,7 +470,7 @@ impl Produces {
         let key = self.pending.next_key();
         let acks = Acks::All;
         let pending = PendingProduce {
-            to: Producer::Share(sender),
+            to: Requester::Share(sender),
             acks,
             topics: SmallVec::new(),
             entries: [Entry::waiting(to.index)].into(),
@@ -486,10 +493,10 @@ impl Produces {
     pub fn admits(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
         self.client_work < TURN_WORK
             && cx.account.has_room(Use::Bus, 0)
-            && self.has_memory_for(cx, bytes)
+            && self.try_free_memory(cx, bytes)
     }
 
-    fn has_memory_for(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
+    fn try_free_memory(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
         let is_full = !cx.account.has_room(Use::Batches, 0)
             && self.queues.backlog.exceeds(cx.account.limit(Use::Batches));
         !is_full && cx.make_room_for_records(bytes)
@@ -511,7 +518,7 @@ impl Produces {
         timeout: Duration,
     ) {
         let waiting = pending.entries.iter().filter(|entry| !entry.done).count();
-        if let (Acks::None, Producer::Client(ReplyTo { conn, sequence, .. })) =
+        if let (Acks::None, Requester::Client(ReplyTo { conn, sequence, .. })) =
             (pending.acks, pending.to)
         {
             match pending.entries.iter().find(|entry| !entry.error.is_none()) {
@@ -537,22 +544,22 @@ impl Produces {
         &mut self,
         cx: &mut Context<'_>,
         request: &Request<'_>,
-        plan: &mut Plan<'_>,
+        state: &mut RequestState<'_>,
         view: &TopicView<'_>,
     ) {
-        let by_id = plan.terms.version >= TOPIC_ID_VERSION;
-        let topic = topic_of(cx, view, plan.terms.version).cloned();
+        let by_id = state.params.version >= TOPIC_ID_VERSION;
+        let topic = topic_of(cx, view, state.params.version).cloned();
         let name = match &topic {
             Some(topic) => Arc::clone(&topic.name),
             None => Arc::new(TopicName { name: view.name.into(), id: view.topic_id }),
         };
         let to = |index| TopicPartition { topic: name.id, index };
         let is_unknown_id = by_id && topic.is_none();
-        let is_protected = !plan.is_admin && names::is_internal(&name.name);
-        plan.pending.topics.push((Arc::clone(&name), view.partitions().len()));
-        plan.pending.entries.reserve(view.partitions().len());
+        let is_protected = !state.is_admin && names::is_internal(&name.name);
+        state.pending.topics.push((Arc::clone(&name), view.partitions().len()));
+        state.pending.entries.reserve(view.partitions().len());
         // An unknown id has no name to judge, and is unknown for every client.
-        if !matches!(plan.error, Some(RequestError::Transaction(_)))
+        if !matches!(state.error, Some(RequestError::Transaction(_)))
             && !is_unknown_id
             && let Err(code) = cx
                 .world
@@ -561,7 +568,7 @@ impl Produces {
                 .check(Operation::Write, Resource::topic(&name.name))
         {
             let refused = view.partitions().map(|it| Entry::refused(it.index, code));
-            plan.pending.entries.extend(refused);
+            state.pending.entries.extend(refused);
             return;
         }
         for partition in view.partitions() {
@@ -569,14 +576,14 @@ impl Produces {
             let place = topic.as_ref().and_then(|topic| topic.place(index));
             let named =
                 RequestedTopic { name: view.name, id: view.topic_id, principal: request.principal };
-            let records = plan.terms.records(partition.records).unwrap_or_default();
+            let records = state.params.records(partition.records).unwrap_or_default();
             if place.is_none() {
                 self.unknown.refused(named, index, records, cx.core.steady_ms());
             }
-            plan.terms.is_overtaking =
+            state.params.is_overtaking =
                 place.is_some() && self.unknown.is_overtaking(named, index, records);
             // The errors are in their order of precedence.
-            let entry = match (place, &plan.error) {
+            let entry = match (place, &state.error) {
                 (_, Some(RequestError::Transaction(refusal))) => {
                     Entry::refused_for(index, refusal.clone())
                 }
@@ -591,10 +598,10 @@ impl Produces {
                     Entry::refused_for(index, refusal)
                 }
                 (Some(place), None) => {
-                    self.produce_partition(cx, plan, place, to(index), partition.records)
+                    self.produce_partition(cx, state, place, to(index), partition.records)
                 }
             };
-            plan.pending.entries.push(entry);
+            state.pending.entries.push(entry);
         }
     }
 
@@ -602,41 +609,48 @@ impl Produces {
     fn produce_partition(
         &mut self,
         cx: &mut Context<'_>,
-        plan: &mut Plan<'_>,
+        state: &mut RequestState<'_>,
         place: Place,
         to: TopicPartition,
         records: Option<&[u8]>,
     ) -> Entry {
-        let entry = plan.pending.entries.len() as u32;
+        let entry = state.pending.entries.len() as u32;
         if let Place::OtherShard(shard) = place {
-            let records = Self::share_records(cx, plan, records);
-            let part = ProducePart { entry, to, records, is_overtaking: plan.terms.is_overtaking };
-            plan.remote.push(shard, part);
+            let records = Self::records_for_shard(cx, state, records);
+            let part =
+                ProducePart { entry, to, records, is_overtaking: state.params.is_overtaking };
+            state.remote.push(shard, part);
         } else {
-            let offer = Offer::received(to, cx.world.shard, plan.key, entry);
-            if let Err(refusal) = self.append(cx, offer, Some(place), &mut plan.terms, records) {
+            let incoming = IncomingBatch::received(to, cx.world.shard, state.key, entry);
+            if let Err(refusal) =
+                self.append_or_queue(cx, incoming, Some(place), &mut state.params, records)
+            {
                 count_refusal(cx, to);
                 return Entry::refused_for(to.index, refusal);
             }
         }
-        match plan.pending.acks {
+        match state.pending.acks {
             Acks::None => Entry::done(to.index),
             Acks::Leader | Acks::All => Entry::waiting(to.index),
         }
     }
 
     /// One partition's records, for the shard that owns it.
-    fn share_records(cx: &mut Context<'_>, plan: &mut Plan<'_>, records: Option<&[u8]>) -> Bytes {
+    fn records_for_shard(
+        cx: &mut Context<'_>,
+        state: &mut RequestState<'_>,
+        records: Option<&[u8]>,
+    ) -> Bytes {
         // A lent request is charged by its length, which does not cover a part that is larger than
         // its records. Such records are copied, because a copy's charge includes the part.
         let Some(records) = records.filter(|it| it.len() >= size_of::<ProducePart>()) else {
-            return crossing::copy(cx, plan.terms.records(records).unwrap_or_default());
+            return crossing::copy(cx, state.params.records(records).unwrap_or_default());
         };
-        if plan.shared_body.is_none() {
-            plan.shared_body = crossing::lend(cx, plan.body);
+        if state.shared_body.is_none() {
+            state.shared_body = crossing::lend(cx, state.body);
         }
-        let start = records.as_ptr().addr() - plan.body.as_ptr().addr();
-        match &plan.shared_body {
+        let start = records.as_ptr().addr() - state.body.as_ptr().addr();
+        match &state.shared_body {
             Some(body) => body.slice(start..start + records.len()),
             None => crossing::copy(cx, records),
         }
@@ -645,55 +659,55 @@ impl Produces {
     /// Remembers the producer of refused records, so that its next batch cannot overtake them.
     fn remember_refusal(&mut self, cx: &Context<'_>, to: TopicPartition, records: &[u8]) {
         if let Ok(header) = BatchHeader::parse(records) {
-            self.early.refused(to, &header, cx.core.steady_ms());
+            self.refused_sequences.refused(to, &header, cx.core.steady_ms());
         }
     }
 
     /// Validates and appends one partition's records, now or after they have waited. Records whose
-    /// transaction needs verification are stored in `terms` instead.
-    fn append(
+    /// transaction needs verification are stored in `params` instead.
+    fn append_or_queue(
         &mut self,
         cx: &mut Context<'_>,
-        offer: Offer,
+        incoming: IncomingBatch,
         place: Option<Place>,
-        terms: &mut Terms,
+        params: &mut AppendParams,
         records: Option<&[u8]>,
     ) -> Result<(), ProduceError> {
-        let tried = match self.queues.reason(offer.to) {
-            Some(reason) => Err(Setback::Wait(reason)),
-            None => self.attempt(cx, offer, place, terms, records),
+        let tried = match self.queues.reason(incoming.to) {
+            Some(reason) => Err(NotAppended::Wait(reason)),
+            None => self.append_if_leader(cx, incoming, place, params, records),
         };
         match tried {
             Ok(()) => Ok(()),
-            Err(Setback::Refused(refusal)) => Err(refusal),
-            Err(Setback::Wait(reason)) => {
-                let landed = terms.landed.take();
+            Err(NotAppended::Refused(refusal)) => Err(refusal),
+            Err(NotAppended::Wait(reason)) => {
+                let landed = params.landed.take();
                 let records = records.or(landed.as_deref()).unwrap_or_default();
-                self.hold(cx, offer, terms, records, reason)
+                self.hold(cx, incoming, params, records, reason)
             }
         }
     }
 
     /// Tries to append records that no earlier batch is ahead of.
-    fn attempt(
+    fn append_if_leader(
         &mut self,
         cx: &mut Context<'_>,
-        offer: Offer,
+        incoming: IncomingBatch,
         place: Option<Place>,
-        terms: &mut Terms,
+        params: &mut AppendParams,
         records: Option<&[u8]>,
-    ) -> Result<(), Setback> {
-        let is_outdated = |slot| matches!(offer.stage, Stage::Verified(log, _) if log != slot);
+    ) -> Result<(), NotAppended> {
+        let is_outdated = |slot| matches!(incoming.stage, Stage::Verified(log, _) if log != slot);
         let slot = match place {
             Some(Place::Leader(slot)) if !is_outdated(slot) => slot,
-            Some(Place::Opening) if will_lead(cx, offer.to) => {
-                return Err(Setback::Wait(Wait::Log));
+            Some(Place::Opening) if will_lead(cx, incoming.to) => {
+                return Err(NotAppended::Wait(Wait::Log));
             }
             _ => {
                 // This node may be the leader by the time that the next batch arrives.
-                self.remember_refusal(cx, offer.to, terms.records(records).unwrap_or_default());
+                self.remember_refusal(cx, incoming.to, params.records(records).unwrap_or_default());
                 let code = match place {
-                    Some(Place::Failed) if cx.world.role(offer.to) == Role::Leader => {
+                    Some(Place::Failed) if cx.world.role(incoming.to) == Role::Leader => {
                         ErrorCode::KafkaStorageError
                     }
                     _ => ErrorCode::NotLeaderOrFollower,
@@ -701,43 +715,43 @@ impl Produces {
                 return Err(ProduceError::new(code, "").into());
             }
         };
-        let work = terms.allowance.work;
-        let appended = self.check_and_append(cx, offer, slot, terms, records);
-        terms.allowance.settle(&self.codecs);
-        if terms.allowance.work != work || appended.is_err() {
+        let work = params.allowance.work;
+        let appended = self.check_and_append(cx, incoming, slot, params, records);
+        params.allowance.settle(&self.codecs);
+        if params.allowance.work != work || appended.is_err() {
             // The log has the batch, so the decompression buffers can be released.
             self.codecs.trim();
         }
-        if let Err(Setback::Refused(refusal)) = &appended {
-            terms.problems_left -= refusal.records.len();
+        if let Err(NotAppended::Refused(refusal)) = &appended {
+            params.problems_left -= refusal.records.len();
         }
         appended
     }
 
     /// Validates a batch, admits it to the disk, and appends it. If its transaction has to be
-    /// verified first, this succeeds too, and leaves the batch in `terms.unverified`.
+    /// verified first, this succeeds too, and leaves the batch in `params.unverified`.
     fn check_and_append(
         &mut self,
         cx: &mut Context<'_>,
-        offer: Offer,
+        incoming: IncomingBatch,
         slot: LogKey,
-        terms: &mut Terms,
+        params: &mut AppendParams,
         records: Option<&[u8]>,
-    ) -> Result<(), Setback> {
-        let stage = offer.stage;
-        let records = records.or(terms.landed.as_deref()).unwrap_or_default();
-        if let Some(reason) = passing_obstacle(cx, slot, stage, records.len()) {
-            return Err(Setback::Wait(reason));
+    ) -> Result<(), NotAppended> {
+        let stage = incoming.stage;
+        let records = records.or(params.landed.as_deref()).unwrap_or_default();
+        if let Some(reason) = transient_wait(cx, slot, stage, records.len()) {
+            return Err(NotAppended::Wait(reason));
         }
         let gone =
             || ProduceError::new(ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or_else(gone)?;
         let now_ms = cx.core.wall_ms();
-        let context = terms.context(&hosted.partition.rules, now_ms);
+        let context = params.context(&hosted.partition.rules, now_ms);
         let batch = match stage {
             Stage::Received => {
-                let checked = terms.allowance.check(records, context, &mut self.codecs)?;
-                checked.ok_or(Setback::Wait(Wait::Check))?
+                let checked = params.allowance.check(records, context, &mut self.codecs)?;
+                checked.ok_or(NotAppended::Wait(Wait::Check))?
             }
             Stage::Checked | Stage::Verified(..) => validate::checked_earlier(records, context),
         };
@@ -750,16 +764,16 @@ impl Produces {
             let whom = format_args!("the producers of {}", hosted.partition.topic.name);
             cx.counters.refusals.note(cx.core.steady_ms(), Lack::DiskSpace, Fault::Broker, &whom);
         }
-        let early = &mut self.early;
+        let sequences = &mut self.refused_sequences;
         let steady_ms = cx.core.steady_ms();
-        admit_in_order(early, hosted, &header, terms.is_overtaking, reserved, steady_ms)?;
+        admit_in_order(sequences, hosted, &header, params.is_overtaking, reserved, steady_ms)?;
 
         let partition = &mut hosted.partition;
-        let origin = origin_of(terms.version);
-        let claim = cx.world.claim(terms.transactional_id.as_deref().unwrap_or_default());
+        let origin = origin_of(params.version);
+        let claim = cx.world.claim(params.transactional_id.as_deref().unwrap_or_default());
         let memory = &mut PoolMemory(cx.core.pool());
         let mut copied = header.size();
-        let appended = if terms.acks == Acks::All && partition.is_under_min_isr() {
+        let appended = if params.acks == Acks::All && partition.is_under_min_isr() {
             Err(ErrorCode::NotEnoughReplicas)
         } else if let Stage::Verified(_, guard) = stage {
             partition.append_verified(guard, origin, now_ms, memory, &batch)
@@ -768,20 +782,20 @@ impl Produces {
             let guard = partition
                 .begin_verification(&header, claim)
                 .map_err(|code| ProduceError::new(code, why))?;
-            let unverified = Unverified::new(cx, slot, offer, guard, &batch);
-            terms.unverified.push(unverified);
+            let unverified = Unverified::new(cx, slot, incoming, guard, &batch);
+            params.unverified.push(unverified);
             return Ok(());
-        } else if lies_in_place(partition, now_ms, &batch, terms.landed.as_ref()) {
+        } else if has_landed_in_place(partition, now_ms, &batch, params.landed.as_ref()) {
             partition.append_landed(now_ms, &header, |before, head| {
                 copied = before.len() + head.len();
-                LogChunk::landed(terms.landed.take().expect("the batch has landed"), before, head)
+                LogChunk::landed(params.landed.take().expect("the batch has landed"), before, head)
             })
         } else {
             partition.append(now_ms, memory, &batch)
         };
         let appended = appended.map_err(|error| {
             if is_retried_by_producer(error) {
-                self.early.refused(hosted.of, &header, cx.core.steady_ms());
+                self.refused_sequences.refused(hosted.of, &header, cx.core.steady_ms());
             }
             ProduceError::new(error, "The log did not take the batch.")
         })?;
@@ -791,25 +805,25 @@ impl Produces {
         cx.counters.traffic.messages_in += record_count;
         cx.counters.traffic.bytes_in += header.size() as u64;
         cx.counters.copied.to_log += copied as u64;
-        wait_for_acks(partition, terms.acks, &appended, offer.waiter);
+        wait_for_acks(partition, params.acks, &appended, incoming.waiter);
         cx.logs.touch(slot);
         Ok(())
     }
 
     /// Handles records that another shard has forwarded for partitions of this shard.
     pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: ShardId, forwarded: Forwarded) {
-        self.backlog.push_back((from, forwarded));
+        self.forwarded.push_back((from, forwarded));
         self.resume_backlog(cx);
     }
 
     /// Appends other shards' records as far as there is memory for them. At a stop, it passes all
     /// of them on to their partitions.
     pub fn resume_backlog(&mut self, cx: &mut Context<'_>) {
-        while let Some((from, forwarded)) = self.backlog.pop_front() {
+        while let Some((from, forwarded)) = self.forwarded.pop_front() {
             let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
-            let must_wait = self.bus_work >= TURN_WORK || !self.has_memory_for(cx, bytes);
+            let must_wait = self.bus_work >= TURN_WORK || !self.try_free_memory(cx, bytes);
             if must_wait && !cx.world.stopping {
-                self.backlog.push_front((from, forwarded));
+                self.forwarded.push_front((from, forwarded));
                 return;
             }
             self.append_forwarded(cx, from, forwarded);
@@ -819,33 +833,35 @@ impl Produces {
     /// Whether records of other shards wait for memory or for the next turn, or a batch waits for
     /// its partition.
     pub fn has_backlog(&self) -> bool {
-        !self.backlog.is_empty() || self.queues.needs_polling()
+        !self.forwarded.is_empty() || self.queues.needs_polling()
     }
 
     fn append_forwarded(&mut self, cx: &mut Context<'_>, from: ShardId, forwarded: Forwarded) {
         let Forwarded { on_behalf, version, transactional_id, parts } = forwarded;
         let request = match on_behalf {
             ProduceFor::Request(request, _) => request,
-            ProduceFor::Nobody(_) => ProduceKey::default(),
+            ProduceFor::AcksZero(_) => ProduceKey::default(),
         };
-        let mut terms = Terms::new(on_behalf, version, transactional_id);
+        let mut params = AppendParams::new(on_behalf, version, transactional_id);
         let mut has_refused = false;
         prefetch::for_parts(cx, &parts);
         for ProducePart { entry, to, records, is_overtaking } in parts {
-            terms.is_overtaking = is_overtaking;
+            params.is_overtaking = is_overtaking;
             let place = cx.world.place(to);
-            let offer = Offer::received(to, from, request, entry);
-            if let Err(refusal) = self.append(cx, offer, place, &mut terms, Some(&records)) {
+            let incoming = IncomingBatch::received(to, from, request, entry);
+            if let Err(refusal) =
+                self.append_or_queue(cx, incoming, place, &mut params, Some(&records))
+            {
                 // With acks=0, the first refusal closes the connection.
                 match on_behalf {
-                    ProduceFor::Nobody(_) if has_refused => count_refusal(cx, to),
-                    _ => self.refuse_later(cx, on_behalf, offer, refusal),
+                    ProduceFor::AcksZero(_) if has_refused => count_refusal(cx, to),
+                    _ => self.refuse_later(cx, on_behalf, incoming, refusal),
                 }
                 has_refused = true;
             }
         }
-        self.verify(cx, &mut terms);
-        self.bus_work += REQUEST_WORK - terms.allowance.work;
+        self.verify(cx, &mut params);
+        self.bus_work += REQUEST_WORK - params.allowance.work;
     }
 
     /// The partition in `slot` has acknowledged a batch, or has failed with `error`.
@@ -910,16 +926,16 @@ impl Produces {
         let Some(Hosted { of, partition, .. }) = cx.logs.get(slot) else { return };
         let producers = partition.log.producers();
         let now_ms = cx.core.steady_ms();
-        self.early.log_failed(*of, producers, partition.high_watermark(), now_ms);
+        self.refused_sequences.log_failed(*of, producers, partition.high_watermark(), now_ms);
     }
 
     /// Answers requests whose timeout has passed. Their unacknowledged records may still become
     /// durable.
     pub fn expire(&mut self, cx: &mut Context<'_>) {
-        if self.queues.has_self_made_wait(cx.core.now()) {
+        if self.queues.has_client_caused_wait(cx.core.now()) {
             cx.shared.outcomes().excuse_producers(cx.core.now());
         }
-        self.early.expire(cx.core.steady_ms());
+        self.refused_sequences.expire(cx.core.steady_ms());
         self.unknown.expire(cx.core.steady_ms());
         for key in self.pending.overdue(cx.core.now()) {
             let Some(pending) = self.pending.get_mut(key) else { continue };

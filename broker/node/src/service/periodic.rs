@@ -75,7 +75,7 @@ const WORK: &[Work] = &[
     each_tick(|cx, _| caches::limit_indexes(cx)),
     each_tick(|cx, _| cx.disk.read_cache.free_segments(|segment| cx.logs.is_retired(segment))),
     each_tick(|_, shard| shard.parts.publisher.change_log.tick()),
-    each_tick(|cx, _| cx.lines.report()),
+    each_tick(|cx, _| cx.log_limiter.report()),
     each_tick(|cx, _| cx.world.audit.tick()),
     // The end of a turn begins with one step of each long task.
     each_turn(|cx, shard| shard.clients.end_failed_logins(cx))

@@ -562,7 +562,7 @@ fn seek(cx: &mut Context<'_>, offsets: &mut OffsetLookups, hosted: &mut Hosted, 
 }
 
 fn log_failure(cx: &mut Context<'_>, hosted: &Hosted, StateError { code, message }: &StateError) {
-    if cx.lines.allow() {
+    if cx.log_limiter.allow() {
         let topic = cx.world.topics.with_id(hosted.name.topic).map_or("", |it| &it.name.name);
         let group: String = hosted.name.group.chars().take(200).collect();
         let action = if let Stage::Ready(_) = hosted.stage { "write" } else { "read" };
@@ -577,7 +577,7 @@ fn log_failure(cx: &mut Context<'_>, hosted: &Hosted, StateError { code, message
 fn log_stuck_letters(cx: &mut Context<'_>, hosted: &Hosted) {
     if let Some((why, ticks)) = &hosted.mail_trouble
         && ticks % 60 == STUCK_TICKS
-        && cx.lines.allow()
+        && cx.log_limiter.allow()
     {
         let group: String = hosted.name.group.chars().take(200).collect();
         tracing::warn!(group, why, "cannot write dead letters, so their records wait");

@@ -100,7 +100,7 @@ fn ended(cx: &mut Context<'_>, download: Box<Download>, result: Downloaded) {
         }
         Err(Fault::Damaged) => {
             cx.counters.tier_reads.errors += 1;
-            if !cx.downloads.damaged().any(|known| known == object) && cx.lines.allow() {
+            if !cx.downloads.damaged().any(|known| known == object) && cx.log_limiter.allow() {
                 tracing::error!(
                     object,
                     offsets = ?download.offsets,

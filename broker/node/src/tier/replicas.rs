@@ -229,7 +229,7 @@ impl TieredReplicas {
             finish_reconciliation(cx, slot);
         }
         if let Some(object) = newly_missing
-            && cx.lines.allow()
+            && cx.log_limiter.allow()
         {
             tracing::error!(
                 object,

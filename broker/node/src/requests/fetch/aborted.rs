@@ -132,7 +132,7 @@ impl Fetches {
             },
             Ok(true) => Ok(search.found()),
             Err(code) => {
-                if code == ErrorCode::KafkaStorageError && cx.lines.allow() {
+                if code == ErrorCode::KafkaStorageError && cx.log_limiter.allow() {
                     let path = plan.path.display();
                     tracing::error!(
                         index = %path,

@@ -18,7 +18,8 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::error::ErrorCode;
 
 use super::{
-    Offer, Produces, Stage, Terms, count_refusal, fail_unacked, is_retried_by_producer, slow,
+    AppendParams, IncomingBatch, Produces, Stage, count_refusal, fail_unacked,
+    is_retried_by_producer, slow,
 };
 use crate::context::Context;
 use crate::memory::account::{Charge, Use};
@@ -48,7 +49,7 @@ impl Unverified {
     pub(super) fn new(
         cx: &Context<'_>,
         slot: LogKey,
-        offer: Offer,
+        incoming: IncomingBatch,
         guard: Guard,
         batch: &Batch<'_>,
     ) -> Unverified {
@@ -57,8 +58,8 @@ impl Unverified {
         let memory = cx.account.charge(Use::Batches, records.len() + size_of::<Unverified>());
         Unverified {
             slot,
-            of: offer.to,
-            waiter: offer.waiter,
+            of: incoming.to,
+            waiter: incoming.waiter,
             guard,
             producer: (header.producer_id, header.producer_epoch),
             records,
@@ -115,14 +116,14 @@ fn refusal_of(code: ErrorCode, version: i16) -> ProduceError {
 impl Produces {
     /// Asks the coordinator to verify a request's waiting batches. A batch joins a verification
     /// that is already in flight for its partition, if there is one.
-    pub(super) fn verify(&mut self, cx: &mut Context<'_>, terms: &mut Terms) {
-        let owner = Owner { on_behalf: terms.on_behalf, version: terms.version };
-        let Some(transactional_id) = terms.transactional_id.clone() else { return };
+    pub(super) fn verify(&mut self, cx: &mut Context<'_>, params: &mut AppendParams) {
+        let owner = Owner { on_behalf: params.on_behalf, version: params.version };
+        let Some(transactional_id) = params.transactional_id.clone() else { return };
         let key = next_key(&mut self.verifications);
         let mut asked = BTreeSet::new();
         let mut waiting = Vec::new();
         let mut producer = None;
-        for batch in terms.unverified.drain(..) {
+        for batch in params.unverified.drain(..) {
             self.queues.backlog.add(batch.of.topic, batch.memory.bytes());
             let hosted = cx.logs.get(batch.slot);
             let (producer_id, epoch) = batch.producer;
@@ -186,13 +187,13 @@ impl Produces {
                 hosted.partition.set_verifying(producer_id, epoch, batch.guard, None);
             }
             let stage = Stage::Verified(batch.slot, batch.guard);
-            let offer = Offer { to: batch.of, waiter: batch.waiter, stage };
+            let incoming = IncomingBatch { to: batch.of, waiter: batch.waiter, stage };
             let appended = match code {
                 ErrorCode::None => {
                     let id = Some(Arc::clone(&pending.transactional_id));
-                    let mut terms = Terms::new(owner.on_behalf, owner.version, id);
+                    let mut params = AppendParams::new(owner.on_behalf, owner.version, id);
                     let place = cx.world.place(batch.of);
-                    self.append(cx, offer, place, &mut terms, Some(&batch.records))
+                    self.append_or_queue(cx, incoming, place, &mut params, Some(&batch.records))
                 }
                 code => {
                     let refusal = refusal_of(code, owner.version);
@@ -204,7 +205,7 @@ impl Produces {
                 }
             };
             if let Err(refusal) = appended {
-                self.refuse_later(cx, owner.on_behalf, offer, refusal);
+                self.refuse_later(cx, owner.on_behalf, incoming, refusal);
             }
         }
     }
@@ -214,11 +215,11 @@ impl Produces {
         &mut self,
         cx: &mut Context<'_>,
         on_behalf: ProduceFor,
-        offer: Offer,
+        incoming: IncomingBatch,
         refusal: ProduceError,
     ) {
-        count_refusal(cx, offer.to);
-        let Waiter { shard, entry, .. } = offer.waiter;
+        count_refusal(cx, incoming.to);
+        let Waiter { shard, entry, .. } = incoming.waiter;
         let error = refusal.code;
         let is_here = shard == cx.world.shard;
         match on_behalf {
@@ -226,8 +227,8 @@ impl Produces {
                 let result = Produced::failed(entry, error, Some(Box::new(refusal)));
                 self.answer(cx, shard, request, result);
             }
-            ProduceFor::Nobody(conn) if is_here => fail_unacked(cx, conn, error),
-            ProduceFor::Nobody(conn) => cx.post(shard, Message::UnackedFailed { conn, error }),
+            ProduceFor::AcksZero(conn) if is_here => fail_unacked(cx, conn, error),
+            ProduceFor::AcksZero(conn) => cx.post(shard, Message::UnackedFailed { conn, error }),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Holds a partition's batches while a passing condition keeps them from its log; see [`Wait`].
+//! Holds a partition's batches while a transient condition keeps them from its log; see [`Wait`].
 //!
 //! Invariants: a producer's batches are appended in arrival order, because new ones join their
 //! partition's queue for as long as it has one. Each batch is answered exactly once. The partitions
@@ -22,7 +22,7 @@ use ringlog_wire::batch::Codecs;
 use ringlog_wire::error::ErrorCode;
 
 use super::slow::{self, TURN_WORK};
-use super::{Offer, Produces, Setback, Stage, Terms};
+use super::{AppendParams, IncomingBatch, NotAppended, Produces, Stage};
 use crate::context::Context;
 use crate::memory::account::{Charge, Use};
 use crate::memory::congestion::Backlog;
@@ -38,9 +38,9 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(60);
 
 /// A batch that waits.
 struct Held {
-    offer: Offer,
+    incoming: IncomingBatch,
     records: Bytes,
-    terms: Terms,
+    params: AppendParams,
     since: Instant,
     memory: Charge,
 }
@@ -58,7 +58,7 @@ struct Queue {
 }
 
 impl Queue {
-    fn line_of(&mut self, stage: Stage) -> &mut VecDeque<Held> {
+    fn queue_for(&mut self, stage: Stage) -> &mut VecDeque<Held> {
         match stage {
             Stage::Verified(..) => &mut self.verified,
             Stage::Received | Stage::Checked => &mut self.others,
@@ -103,7 +103,7 @@ impl Queues {
     }
 
     /// Whether some batches wait only because their producers ask for so much work.
-    pub fn has_self_made_wait(&self, now: Instant) -> bool {
+    pub fn has_client_caused_wait(&self, now: Instant) -> bool {
         let mut queues = self.by_partition.values();
         self.is_checking || queues.any(|it| it.reason == Wait::Roll && now < it.moved_at + LATE)
     }
@@ -143,8 +143,9 @@ impl Queues {
         let first = &mut self.by_partition.get_mut(&of).expect("it has a queue").others[0];
         let records = first.records.clone();
         let now_ms = cx.core.wall_ms();
-        let Terms { version: produce_version, problems_left: problems_max, .. } = first.terms;
-        let allowed = first.terms.allowance.inflatable().get();
+        let AppendParams { version: produce_version, problems_left: problems_max, .. } =
+            first.params;
+        let allowed = first.params.allowance.inflatable().get();
         cx.spawn_unordered(move || {
             let context = BatchContext { rules: &rules, produce_version, now_ms, problems_max };
             let mut codecs = Codecs::new();
@@ -173,14 +174,14 @@ impl Produces {
     pub(super) fn hold(
         &mut self,
         cx: &mut Context<'_>,
-        offer: Offer,
-        terms: &mut Terms,
+        incoming: IncomingBatch,
+        params: &mut AppendParams,
         records: &[u8],
         reason: Wait,
     ) -> Result<(), ProduceError> {
-        let of = offer.to;
-        if matches!(offer.stage, Stage::Received) {
-            validate::only_batch(records, terms.version)?;
+        let of = incoming.to;
+        if matches!(incoming.stage, Stage::Received) {
+            validate::only_batch(records, params.version)?;
         }
         let bytes = records.len() + 2 * size_of::<Held>();
         let limit = cx.account.limit(Use::Batches);
@@ -198,9 +199,9 @@ impl Produces {
         let memory = cx.account.charge(Use::Batches, bytes);
         self.queues.backlog.add(of.topic, memory.bytes());
         let records = Bytes::copy_from_slice(records);
-        let held = Held { offer, records, terms: terms.for_later(), since, memory };
+        let held = Held { incoming, records, params: params.for_later(), since, memory };
         let queue = self.queues.by_partition.get_mut(&of).expect("it has a queue now");
-        queue.line_of(offer.stage).push_back(held);
+        queue.queue_for(incoming.stage).push_back(held);
         Ok(())
     }
 
@@ -236,20 +237,26 @@ impl Produces {
         let place = cx.world.place(of);
         while let Some(mut held) = queue.pop() {
             if *work == 0 {
-                queue.line_of(held.offer.stage).push_front(held);
+                queue.queue_for(held.incoming.stage).push_front(held);
                 self.queues.by_partition.insert(of, queue);
                 self.queues.blocked.push_back(of);
                 return;
             }
-            held.terms.allowance.work = *work;
-            let tried = self.attempt(cx, held.offer, place, &mut held.terms, Some(&held.records));
-            *work = held.terms.allowance.work;
+            held.params.allowance.work = *work;
+            let tried = self.append_if_leader(
+                cx,
+                held.incoming,
+                place,
+                &mut held.params,
+                Some(&held.records),
+            );
+            *work = held.params.allowance.work;
             let result = match tried {
                 Ok(()) => Ok(()),
-                Err(Setback::Refused(refusal)) => Err(refusal),
-                Err(Setback::Wait(reason)) => {
+                Err(NotAppended::Refused(refusal)) => Err(refusal),
+                Err(NotAppended::Wait(reason)) => {
                     queue.reason = reason;
-                    queue.line_of(held.offer.stage).push_front(held);
+                    queue.queue_for(held.incoming.stage).push_front(held);
                     return if cx.core.now() < queue.moved_at + STANDSTILL_MAX {
                         self.queues.insert(of, queue)
                     } else {
@@ -277,10 +284,10 @@ impl Produces {
     }
 
     fn finish(&mut self, cx: &mut Context<'_>, mut held: Held, result: Result<(), ProduceError>) {
-        self.queues.backlog.remove(held.offer.to.topic, held.memory.bytes());
-        self.verify(cx, &mut held.terms);
+        self.queues.backlog.remove(held.incoming.to.topic, held.memory.bytes());
+        self.verify(cx, &mut held.params);
         if let Err(refusal) = result {
-            self.refuse_later(cx, held.terms.on_behalf, held.offer, refusal);
+            self.refuse_later(cx, held.params.on_behalf, held.incoming, refusal);
         }
     }
 
@@ -293,11 +300,11 @@ impl Produces {
         let queue = self.queues.by_partition.get_mut(&of).expect("the batch has waited");
         queue.moved_at = cx.core.now();
         let mut held = queue.others.pop_front().expect("the batch has waited");
-        held.terms.allowance.count(inflated);
+        held.params.allowance.count(inflated);
         match stored {
             Ok(stored) => {
                 held.records = stored.into();
-                held.offer.stage = Stage::Checked;
+                held.incoming.stage = Stage::Checked;
                 queue.others.push_front(held);
             }
             Err(refusal) => self.finish(cx, held, Err(refusal)),
