@@ -24,9 +24,14 @@
 //! A component that has something to tell a higher layer emits an event, and `parts` delivers it.
 //!
 //! A produce request goes from `clients/frames.rs` through `Parts::request` to
-//! `requests/produce.rs`, which checks and appends it. At the end of the turn, `Parts::commit`
-//! passes it to `disk/journal`, and then it is acknowledged. Later, `disk/writer.rs` writes the
-//! segment.
+//! `requests/produce.rs`, which checks and appends each batch on the shard that owns its log. At
+//! the end of the turn, `Parts::commit` (see the table in `service/periodic.rs`) passes the batch
+//! to `disk/journal`, and `disk/writer.rs` writes the segment later. A log that bypasses the
+//! journal writes its segment at once. With acks = all, the acknowledgement also waits for the
+//! in-sync replicas.
+//!
+//! A large request may *land*: it is received straight into pool memory (`clients/landing.rs`),
+//! which a log can adopt, or another shard can read, without a copy.
 #![forbid(unsafe_code)]
 
 mod clients;

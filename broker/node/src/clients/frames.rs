@@ -361,8 +361,8 @@ impl Clients {
                 if !waiting::is_available(cx, parts, need) {
                     break;
                 }
-                let line = self.lines.by_need.get_mut(&need).expect("it is listed");
-                let conn = line.pop(cx.core.now()).expect("it was counted");
+                let line = self.lines.by_need.get_mut(&need).expect("the need is listed");
+                let conn = line.pop(cx.core.now()).expect("the line is not empty");
                 self.lines.resumed = Some(conn);
                 self.unstall(cx, parts, conn);
                 // Otherwise the whole line would pass before the topic is congested again.

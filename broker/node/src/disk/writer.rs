@@ -3,9 +3,6 @@
 //!
 //! Invariant: every operation that a log hands out is completed exactly once. The log regards an
 //! operation that is queued here as in flight.
-//!
-//! The metadata log cannot be reopened, so it writes only into space that it has allocated. On a
-//! full disk its jobs draw on the reserve, and wait if that is not enough.
 
 use std::collections::VecDeque;
 use std::io;
@@ -44,7 +41,7 @@ pub struct DiskWriter {
     opens: VecDeque<(LogKey, DiskOp<LogWrite>)>,
     /// The logs whose write handles are the next candidates for eviction.
     candidates: Vec<LogKey>,
-    /// Jobs that failed for lack of descriptors or disk space, with their directories and tokens.
+    /// Jobs that failed for lack of descriptors, with their directories and tokens.
     /// The next tick retries them.
     retries: Vec<(DirIndex, u64, FileJob)>,
     /// Followers whose checkpoint has failed, and that fetch no more until one succeeds.
@@ -273,7 +270,7 @@ impl DiskWriter {
         let mut evictions = 0;
         while !self.opens.is_empty() {
             if cx.disk.handles.has_room() {
-                let (slot, op) = self.opens.pop_front().expect("one waits");
+                let (slot, op) = self.opens.pop_front().expect("the queue is not empty");
                 self.submit_op(cx, slot, op, None);
             } else if evictions < EVICTIONS_PER_TURN {
                 evictions += 1;

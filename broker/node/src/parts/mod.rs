@@ -1,5 +1,5 @@
 //! Routes requests, messages, completions and events to the components (*parts*) of a shard that
-//! own them. This module makes no decisions itself.
+//! own them.
 
 pub mod publish;
 

@@ -178,7 +178,7 @@ impl Produces {
         for (batch, owner) in pending.waiting {
             self.queues.backlog.remove(batch.of.topic, batch.memory.bytes());
             let place = pending.asked.binary_search(&batch.of);
-            let mut code = answers[place.expect("it was asked about")];
+            let mut code = answers[place.expect("the partition was asked about")];
             let (producer_id, epoch) = batch.producer;
             if code.is_none() && cx.must_settle_first(batch.slot, producer_id, epoch) {
                 code = ErrorCode::ConcurrentTransactions;

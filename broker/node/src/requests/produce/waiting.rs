@@ -140,7 +140,9 @@ impl Queues {
         }
         self.is_checking = true;
         self.unchecked.pop_front();
-        let first = &mut self.by_partition.get_mut(&of).expect("it has a queue").others[0];
+        let first =
+            &mut self.by_partition.get_mut(&of).expect("an unchecked partition has a queue").others
+                [0];
         let records = first.records.clone();
         let now_ms = cx.core.wall_ms();
         let AppendParams { version: produce_version, problems_left: problems_max, .. } =
@@ -183,6 +185,7 @@ impl Produces {
         if matches!(incoming.stage, Stage::Received) {
             validate::only_batch(records, params.version)?;
         }
+        // A queue grows by doubling, so an entry may take twice its size.
         let bytes = records.len() + 2 * size_of::<Held>();
         let limit = cx.account.limit(Use::Batches);
         if reason == Wait::Check && !self.queues.backlog.has_share_for(of.topic, bytes, limit) {
@@ -200,7 +203,7 @@ impl Produces {
         self.queues.backlog.add(of.topic, memory.bytes());
         let records = Bytes::copy_from_slice(records);
         let held = Held { incoming, records, params: params.for_later(), since, memory };
-        let queue = self.queues.by_partition.get_mut(&of).expect("it has a queue now");
+        let queue = self.queues.by_partition.get_mut(&of).expect("the partition has a queue now");
         queue.queue_for(incoming.stage).push_back(held);
         Ok(())
     }
