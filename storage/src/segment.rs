@@ -276,7 +276,7 @@ pub(crate) struct Writer {
     pub state: FileState,
     /// Whether the file's directory entry is durable. If not, the first flush also flushes the
     /// entry.
-    pub has_entry: bool,
+    pub is_dir_entry_synced: bool,
     /// The file's preallocated size in bytes.
     pub allocated: u64,
     pub allocating: bool,
@@ -300,7 +300,7 @@ pub(crate) struct Writer {
     /// Whether the file is known to exist.
     pub is_created: bool,
     /// Whether a journal takes care of the records, so that their writes may wait.
-    pub is_behind: bool,
+    pub is_write_behind: bool,
     pub due: Due,
     /// The last batch end that each [`Kind`] of journal has.
     pub journaled: [BatchAt; 2],
@@ -314,7 +314,7 @@ impl Writer {
         let mark = BatchAt { offset, position: size };
         Writer {
             state: FileState::Absent,
-            has_entry: false,
+            is_dir_entry_synced: false,
             allocated: 0,
             allocating: false,
             flights: VecDeque::new(),
@@ -329,7 +329,7 @@ impl Writer {
             checkpoint: None,
             seal: None,
             is_created: size > 0,
-            is_behind: false,
+            is_write_behind: false,
             due: Due { write: size, flush: size },
             journaled: [mark; 2],
             held: size,

@@ -10,8 +10,8 @@
 //! - A chunk starts at a block boundary, exactly where the previous chunk ends. A chunk ends where
 //!   it is full, or earlier if the next batch arrived in a chunk of its own.
 //! - Only the last chunk has free space.
-//! - While there is no chunk (after a reopen, or after an idle log was evicted), `head` holds the
-//!   bytes of the partial last block, so that the next chunk can begin with them.
+//! - While there is no chunk (after a reopen, or after an idle log was evicted), `partial_block`
+//!   holds the bytes of the partial last block, so that the next chunk can begin with them.
 //! - Every chunk records the first batch that starts in it. All batches from the earliest recorded
 //!   one onwards can be read from memory.
 
@@ -58,7 +58,7 @@ pub(crate) struct Tail<C> {
     chunks: VecDeque<Placed<C>>,
     /// The capacity of all chunks together, bytes.
     capacity: u64,
-    head: Vec<u8>,
+    partial_block: Vec<u8>,
     end: u64,
     /// The first batch that begins in the block in which the last batch begins.
     block_first: Option<BatchAt>,
@@ -73,15 +73,21 @@ pub(crate) fn block_ceil(position: u64) -> u64 {
 }
 
 impl<C: Chunk> Tail<C> {
-    /// A tail without chunks. `head` is the content of the partial block before `end`.
-    pub fn new(end: u64, head: Vec<u8>) -> Tail<C> {
-        assert!(head.len() as u64 == end % BLOCK_BYTES, "the head is the unfinished block");
-        Tail { chunks: VecDeque::new(), capacity: 0, head, end, block_first: None }
+    /// A tail without chunks. `partial_block` is the content of the last block, up to `end`.
+    pub fn new(end: u64, partial_block: Vec<u8>) -> Tail<C> {
+        assert!(partial_block.len() as u64 == end % BLOCK_BYTES, "the partial block ends at `end`");
+        Tail { chunks: VecDeque::new(), capacity: 0, partial_block, end, block_first: None }
     }
 
     /// The tail of a segment that is not appended to: nothing in memory.
     pub fn closed(end: u64) -> Tail<C> {
-        Tail { chunks: VecDeque::new(), capacity: 0, head: Vec::new(), end, block_first: None }
+        Tail {
+            chunks: VecDeque::new(),
+            capacity: 0,
+            partial_block: Vec::new(),
+            end,
+            block_first: None,
+        }
     }
 
     /// Whether chunks hold everything from `position` on.
@@ -166,7 +172,7 @@ impl<C: Chunk> Tail<C> {
         };
         let mut missing = bytes.saturating_sub(room);
         if missing > 0 && self.chunks.is_empty() {
-            missing += self.head.len();
+            missing += self.partial_block.len();
         }
         let mut taken = Vec::new();
         while missing > 0 {
@@ -219,11 +225,11 @@ impl<C: Chunk> Tail<C> {
             let at = match self.chunks.back() {
                 Some(last) => last.full_at,
                 None => {
-                    chunk.append(&self.head);
-                    self.end - self.head.len() as u64
+                    chunk.append(&self.partial_block);
+                    self.end - self.partial_block.len() as u64
                 }
             };
-            self.head.clear();
+            self.partial_block.clear();
             self.capacity += chunk.capacity() as u64;
             self.chunks.push_back(Placed::new(at, chunk, now_ms));
         }
@@ -235,7 +241,7 @@ impl<C: Chunk> Tail<C> {
     pub fn adopt(&mut self, offset: i64, bytes: usize, now_ms: i64, make: impl FnOnce(&[u8]) -> C) {
         self.begin_batch(offset);
         let at = block_floor(self.end);
-        let mut before = std::mem::take(&mut self.head);
+        let mut before = std::mem::take(&mut self.partial_block);
         if !self.chunks.is_empty() {
             before = vec![0; (self.end - at) as usize];
             self.gather(at, &mut before);
@@ -332,9 +338,9 @@ impl<C: Chunk> Tail<C> {
             return None;
         }
         if self.chunks.len() == 1 && may_grow {
-            let mut head = vec![0; (self.end % BLOCK_BYTES) as usize];
-            self.gather(block_floor(self.end), &mut head);
-            self.head = head;
+            let mut partial_block = vec![0; (self.end % BLOCK_BYTES) as usize];
+            self.gather(block_floor(self.end), &mut partial_block);
+            self.partial_block = partial_block;
         }
         let freed = self.chunks.pop_front()?.chunk.capacity() as u64;
         self.capacity -= freed;

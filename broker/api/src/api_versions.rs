@@ -24,7 +24,7 @@ pub fn handle(
 ) -> Outcome {
     let node_id = world.config.node_id;
     let supported = features::supported();
-    request.answer(|view| respond(&world.image, node_id, supported, request, view, served))
+    request.answer(|body| respond(&world.image, node_id, supported, request, body, served))
 }
 
 /// Like [`handle`], on the controller listener.
@@ -33,10 +33,10 @@ pub fn handle_on_controller(
     request: &Request<'_>,
     served: impl Iterator<Item = &'static Api>,
 ) -> Handled {
-    let view = ApiVersionsRequest::decode(request.version, request.body)?;
+    let body = ApiVersionsRequest::decode(request.version, request.body)?;
     let node_id = call.node.quorum.config().me.id;
     let response =
-        respond(call.node.image(), node_id, features::supported(), request, view, served);
+        respond(call.node.image(), node_id, features::supported(), request, body, served);
     Ok(Answer::Now(request.reply_to().answer(&response).bytes))
 }
 
@@ -45,14 +45,14 @@ fn respond(
     node_id: i32,
     supported: Vec<FeatureRange>,
     request: &Request<'_>,
-    view: ApiVersionsRequest,
+    body: ApiVersionsRequest,
     served: impl Iterator<Item = &'static Api>,
 ) -> ApiVersionsResponse {
     let valid = request.version < 3
-        || (is_software_name(&view.client_software_name)
-            && is_software_name(&view.client_software_version));
+        || (is_software_name(&body.client_software_name)
+            && is_software_name(&body.client_software_version));
     let refusal = |error_code| ApiVersionsResponse { error_code, ..Default::default() };
-    let node_id = match view.expected_cluster_id.as_str() {
+    let node_id = match body.expected_cluster_id.as_str() {
         _ if !valid => return refusal(ErrorCode::InvalidRequest),
         "" => -1,
         id if id == &*image.cluster_id => node_id,

@@ -24,9 +24,9 @@ const SPARES_MIN: usize = 32;
 
 /// Keeps a group's memory mapped. Each use has its own count of references around this.
 #[derive(Debug)]
-struct Share(Arc<Region>);
+struct RegionRef(Arc<Region>);
 
-impl Deref for Share {
+impl Deref for RegionRef {
     type Target = Region;
 
     fn deref(&self) -> &Region {
@@ -38,7 +38,7 @@ impl Deref for Share {
 #[derive(Debug)]
 pub struct Lent {
     /// The group sees from this handle's count that the buffer is in use.
-    buffer: Arc<Share>,
+    buffer: Arc<RegionRef>,
     range: Range<usize>,
 }
 
@@ -54,7 +54,7 @@ impl AsRef<[u8]> for Lent {
 /// A buffer that the kernel has filled.
 #[derive(Debug)]
 pub struct Received {
-    memory: Rc<Share>,
+    memory: Rc<RegionRef>,
     offset: usize,
     len: usize,
     id: u16,
@@ -86,9 +86,9 @@ pub(super) struct BufferGroup {
     count: u16,
     bytes: usize,
     entries: Region,
-    memory: Rc<Share>,
+    memory: Rc<RegionRef>,
     /// A handle for each buffer in `memory`. It has no clones unless the buffer is lent.
-    buffers: Vec<Arc<Share>>,
+    buffers: Vec<Arc<RegionRef>>,
     /// The buffer that each id stands for, from `first_id` on.
     by_id: Vec<usize>,
     /// The buffers without an id. The first free one is used, so that few are ever touched.
@@ -128,8 +128,8 @@ impl BufferGroup {
             count,
             bytes,
             entries,
-            buffers: (0..all).map(|_| Arc::new(Share(Arc::clone(&memory)))).collect(),
-            memory: Rc::new(Share(memory)),
+            buffers: (0..all).map(|_| Arc::new(RegionRef(Arc::clone(&memory)))).collect(),
+            memory: Rc::new(RegionRef(memory)),
             by_id: (0..ids).collect(),
             spares: (ids..all).collect(),
             tail: 0,

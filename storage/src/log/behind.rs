@@ -61,16 +61,17 @@ impl<M: Memory> Log<M> {
 
     /// Says whether a journal takes care of all records so far. If so, the log writes only large
     /// pieces, and what is demanded. Otherwise it writes everything at once.
-    pub fn write_behind(&mut self, is_behind: bool) {
+    pub fn write_behind(&mut self, is_write_behind: bool) {
         let writers = self.segments.iter_mut().rev().map_while(|it| it.writer.as_mut());
         for writer in writers {
-            writer.is_behind = is_behind;
+            writer.is_write_behind = is_write_behind;
         }
     }
 
     /// Whether nobody waits for the next ops, because they only write what a journal has.
-    pub fn is_behind(&self) -> bool {
-        self.open_segments().all(|(_, it)| it.is_behind) && self.first_awaiting_flush().is_none()
+    pub fn is_write_behind(&self) -> bool {
+        self.open_segments().all(|(_, it)| it.is_write_behind)
+            && self.first_awaiting_flush().is_none()
     }
 
     /// Whether records cannot be journaled until their segment's file is created.
@@ -83,7 +84,7 @@ impl<M: Memory> Log<M> {
         self.open_segments().try_fold(0, |sum, (segment, writer)| {
             let from = writer.protected(kind);
             if kind == Kind::Flushed && from != segment.size {
-                if !writer.has_entry {
+                if !writer.is_dir_entry_synced {
                     return Err(Bypass::NewSegment);
                 }
                 if !segment.tail.holds(from) {
@@ -158,7 +159,7 @@ impl<M: Memory> Log<M> {
     }
 
     /// Has the next ops write all records to their segments, without a flush.
-    pub fn catch_up(&mut self) {
+    pub fn write_all(&mut self) {
         self.demand(Kind::Cached, self.active().file, self.active().size);
     }
 

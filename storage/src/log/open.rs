@@ -456,9 +456,9 @@ impl<M: Memory> Log<M> {
         self.flushed = end;
         self.checkpoints.recovery_point = end;
         // An empty segment behind others was found in the directory, and need not be created.
-        let has_entry = self.segments.len() > 1 && self.active().size == 0;
+        let is_dir_entry_synced = self.segments.len() > 1 && self.active().size == 0;
         let active = self.active_mut();
-        active.writer = Some(Writer { has_entry, ..Writer::new(active.size, end) });
+        active.writer = Some(Writer { is_dir_entry_synced, ..Writer::new(active.size, end) });
         Ok(())
     }
 
@@ -521,7 +521,7 @@ impl<M: Memory> Log<M> {
         let writer = self.writer_mut(self.segments.len() - 1);
         writer.checkpointed = 0;
         // The directory was flushed together with the cut.
-        writer.has_entry |= has_file;
+        writer.is_dir_entry_synced |= has_file;
     }
 
     /// Writes the leader epochs and the producer snapshot of a recovery point at the log's end.

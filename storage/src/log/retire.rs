@@ -72,7 +72,7 @@ impl<M: Memory> Log<M> {
         };
         // After a crash the log would begin at the second segment, so its file must exist.
         let is_there = match &second.writer {
-            Some(writer) if writer.state == FileState::Absent && writer.has_entry => true,
+            Some(writer) if writer.state == FileState::Absent && writer.is_dir_entry_synced => true,
             Some(writer) => writer.state == FileState::Open || writer.written > 0,
             None => true,
         };

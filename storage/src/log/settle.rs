@@ -57,13 +57,13 @@ impl<M: Memory> Log<M> {
                 writer.syncing = false;
                 assert!(mark.position >= writer.synced_mark.position, "flushes do not go back");
                 writer.synced_mark = mark;
-                writer.has_entry = true;
+                writer.is_dir_entry_synced = true;
             }
             Purpose::SealTruncate => self.set_seal_step(index, SealStep::Truncated),
             Purpose::SealSync => {
                 let writer = self.writer_mut(index);
                 writer.synced_mark = writer.written_mark;
-                writer.has_entry = true;
+                writer.is_dir_entry_synced = true;
                 self.set_seal_step(index, SealStep::Synced);
             }
             Purpose::SealFile => self.sealed_file(index),

@@ -106,11 +106,11 @@ impl<M: Memory> Log<M> {
         if writer.state == FileState::Absent && !follows {
             return;
         }
-        if segment.size == 0 && follows_sealed && !writer.has_entry {
+        if segment.size == 0 && follows_sealed && !writer.is_dir_entry_synced {
             // The log has rolled without a batch. Once the earlier segments are deleted, only the
             // name of this file says where the log ends.
             writer.state = FileState::Opening;
-            writer.has_entry = true;
+            writer.is_dir_entry_synced = true;
             let kind = DiskKind::Create { path: segment.log_name(), size: 0, durable: true };
             return self.hand_out(index, Purpose::Create, kind, out);
         }
@@ -129,8 +129,9 @@ impl<M: Memory> Log<M> {
             // Flushing the directory here would stall the log behind all I/O in flight. It is
             // skipped where recovery can detect a missing segment and cut there. Recovery cannot do
             // that in a compacted log, or for the first segment.
-            let durable = !writer.has_entry && (index == 0 || self.config.cleanup.compact);
-            writer.has_entry |= durable;
+            let durable =
+                !writer.is_dir_entry_synced && (index == 0 || self.config.cleanup.compact);
+            writer.is_dir_entry_synced |= durable;
             let kind = DiskKind::Create { path: segment.log_name(), size, durable };
             return self.hand_out(index, Purpose::Create, kind, out);
         }
@@ -175,12 +176,12 @@ impl<M: Memory> Log<M> {
             checkpoint_waits || writer.is_flush_due() || awaited_flush_bytes(config, writer) > 0;
         // Once the segment is being cut, sealing brings its own flush.
         let cutting = writer.seal.as_ref().is_some_and(|seal| seal.step != SealStep::Draining);
-        let writing = !writer.flights.is_empty() && owes_flush(config, writer);
+        let writing = !writer.flights.is_empty() && must_flush_first(config, writer);
         if writer.syncing || cutting || writing || !wanted {
             return;
         }
         let mark = writer.written_mark;
-        let entry = !writer.has_entry;
+        let entry = !writer.is_dir_entry_synced;
         self.writer_mut(index).syncing = true;
         self.hand_out(index, Purpose::Sync { mark }, DiskKind::Sync { entry }, out);
     }
@@ -236,7 +237,7 @@ impl<M: Memory> Log<M> {
             }
             SealStep::Truncated => {
                 seal.step = SealStep::Syncing;
-                let entry = !writer.has_entry;
+                let entry = !writer.is_dir_entry_synced;
                 self.hand_out(index, Purpose::SealSync, DiskKind::Sync { entry }, out);
             }
             // Oldest first, because a recovery point after this segment covers all earlier
@@ -390,7 +391,7 @@ fn write_end<C: Chunk>(config: &LogConfig, segment: &Segment<C>, writer: &Writer
     let is_busy = !writer.flights.is_empty();
     let blocks_end = block_floor(segment.size);
     let if_larger = |end, bytes| if end >= block_ceil(writer.submitted) + bytes { end } else { 0 };
-    match (writer.is_behind, is_busy) {
+    match (writer.is_write_behind, is_busy) {
         (false, false) => segment.size,
         (false, true) => if_larger(blocks_end, config.gather_bytes),
         _ if writer.due.write <= writer.submitted => {
@@ -407,7 +408,7 @@ fn write_end<C: Chunk>(config: &LogConfig, segment: &Segment<C>, writer: &Writer
 fn awaited_flush_bytes(config: &LogConfig, writer: &Writer) -> u64 {
     let is_promised = config.durability == Durability::Synced || writer.needs(Kind::Flushed);
     let unflushed = writer.written_mark.position - writer.synced_mark.position;
-    if is_promised && !writer.is_behind { unflushed } else { 0 }
+    if is_promised && !writer.is_write_behind { unflushed } else { 0 }
 }
 
 /// The file's largest size: what a full segment's last block needs.
@@ -468,18 +469,20 @@ fn take_fresh<C: Chunk>(
 ) {
     let writer = segment.writer.as_ref().expect("an open segment has a writer");
     let upto = write_end(config, segment, writer).min(writer.allocated);
-    if owes_flush(config, writer) {
+    if must_flush_first(config, writer) {
         return;
     }
     let writer = segment.writer.as_mut().expect("an open segment has a writer");
     let fresh_from = block_ceil(writer.submitted);
     // A log behind a journal has waited for its turn, so it writes its small chunks all at once.
-    let places = config.inflight_writes_max * if writer.is_behind { 4 } else { 1 };
-    let has_tail = writer.submitted < fresh_from;
-    if writer.submitted >= upto || writer.flights.len() + usize::from(has_tail) >= places {
+    let writes_max = config.inflight_writes_max * if writer.is_write_behind { 4 } else { 1 };
+    let has_partial_block = writer.submitted < fresh_from;
+    if writer.submitted >= upto
+        || writer.flights.len() + usize::from(has_partial_block) >= writes_max
+    {
         return;
     }
-    if has_tail {
+    if has_partial_block {
         let start = block_floor(writer.submitted);
         let state = if writer.block_is_in_flight(start) {
             FlightState::Waiting
@@ -491,7 +494,7 @@ fn take_fresh<C: Chunk>(
         writer.flights.push_back(Flight { start, end: upto.min(fresh_from), state });
         writer.submitted = upto.min(fresh_from);
     }
-    while writer.submitted < upto && writer.flights.len() < places {
+    while writer.submitted < upto && writer.flights.len() < writes_max {
         let start = writer.submitted;
         let chunk_end = segment.tail.chunk_full_at(start);
         let end = upto.min(start + config.write_bytes_max).min(chunk_end);
@@ -505,6 +508,6 @@ fn take_fresh<C: Chunk>(
 
 /// Whether so much data awaits a flush that new writes must wait. The flush in turn waits for the
 /// writes in flight: without concurrent writes it is faster and covers more data.
-fn owes_flush(config: &LogConfig, writer: &Writer) -> bool {
+fn must_flush_first(config: &LogConfig, writer: &Writer) -> bool {
     awaited_flush_bytes(config, writer) >= config.flush_alone_bytes
 }

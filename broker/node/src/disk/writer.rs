@@ -54,7 +54,7 @@ impl DiskWriter {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &hosted.partition.log;
         let now = cx.core.now();
-        let class = if log.is_behind() { Class::Behind } else { Class::Commit };
+        let class = if log.is_write_behind() { Class::Behind } else { Class::Commit };
         // Producers wait for a new segment's file, and for a busy log that has no journal.
         let is_urgent = || log.awaits_file() || (class == Class::Commit && log.ops_in_flight() > 0);
         if !log.has_writes() || is_urgent() {

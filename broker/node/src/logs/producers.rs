@@ -159,7 +159,7 @@ impl ProducerUpkeep {
             if self.chosen.remove(&slot) {
                 log.checkpoint();
             } else {
-                log.catch_up();
+                log.write_all();
             }
             self.next_at = Some(at + self.spacing);
             cx.logs.touch(slot);

@@ -137,7 +137,7 @@ impl Bench {
     fn fail_log(&mut self, key: usize) {
         let log = &mut self.logs[key].log;
         let mut ops = Vec::new();
-        log.catch_up();
+        log.write_all();
         log.take_ops(&mut ops);
         for op in ops {
             log.done(DiskDone { id: op.id, result: Err(DiskError::new(DiskErrorKind::Io)) });
