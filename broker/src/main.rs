@@ -223,13 +223,14 @@ fn serve_until_signal(config: Config) -> anyhow::Result<ExitCode> {
                 tracing::info!(signal, "received a stop signal before the logs were open: exiting");
                 std::process::exit(ENDED_BY_SIGNAL);
             };
-            if std::mem::replace(&mut is_stopping, true) {
+            if is_stopping {
                 tracing::warn!(
                     signal,
                     "received a second stop signal: exiting without a clean shutdown"
                 );
                 std::process::exit(ENDED_BY_SIGNAL);
             }
+            is_stopping = true;
             tracing::info!(signal, "stopping");
             stop();
         }

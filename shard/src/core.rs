@@ -318,7 +318,9 @@ impl<M: Send + 'static> Core<M> {
     /// receive buffer for a connection before it can be paused. Landings are not limited. Turning
     /// throttling on visits every connection.
     pub fn throttle_receives(&mut self, is_throttled: bool) {
-        if !std::mem::replace(&mut self.is_throttled, is_throttled) && is_throttled {
+        let was_throttled = self.is_throttled;
+        self.is_throttled = is_throttled;
+        if is_throttled && !was_throttled {
             for conn in self.conns.ids() {
                 if self.conns.get(conn).is_some_and(|found| found.is_accepted && found.is_open()) {
                     self.stop_receive(conn);

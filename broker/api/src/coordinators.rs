@@ -90,9 +90,14 @@ fn addressed(
     let mut mentions = HashMap::<String, usize>::new();
     let mut partition = |id: String| {
         let of = view.coordinator_of(operation, kind, &id)?;
-        let is_excess = weight == Weight::LargeAnswers
-            && *mentions.entry(id).and_modify(|it| *it += 1).or_insert(1) > MENTIONS_MAX;
-        if is_excess { Err(ErrorCode::UnknownServerError) } else { Ok(of) }
+        if weight == Weight::LargeAnswers {
+            let count = mentions.entry(id).or_insert(0);
+            *count += 1;
+            if *count > MENTIONS_MAX {
+                return Err(ErrorCode::UnknownServerError);
+            }
+        }
+        Ok(of)
     };
     subrequests.map(|(id, subrequest)| (partition(id), subrequest)).collect()
 }

@@ -162,9 +162,10 @@ impl Producer {
             }
             let mut is_retry = false;
             let done = admin.retrying(|admin| {
-                if std::mem::replace(&mut is_retry, true) {
+                if is_retry {
                     admin.topic_metadata(&self.topic, false)?;
                 }
+                is_retry = true;
                 self.attempt(admin, &mut pending, &mut |place, at| {
                     queues.entry(at.partition).or_default().pop_front();
                     written(place, at);

@@ -85,7 +85,9 @@ impl Meter {
         let end = quorum.log().end_offset();
         it.state = quorum.state_name();
         it.voted = quorum.voted();
-        let added = u64::try_from(end - self.end_offset.replace(end).unwrap_or(end)).unwrap_or(0);
+        let end_before = self.end_offset.unwrap_or(end);
+        self.end_offset = Some(end);
+        let added = u64::try_from(end - end_before).unwrap_or(0);
         if !quorum.is_leader() {
             it.fetched += added;
             self.timed = None;
@@ -101,7 +103,8 @@ impl Meter {
 
     /// Visits all partitions, if the metadata has changed.
     pub fn count_partitions(&mut self, image: &Image) {
-        if std::mem::replace(&mut self.counted_at, image.applied) != image.applied {
+        if self.counted_at != image.applied {
+            self.counted_at = image.applied;
             let all = || image.topics.values().flat_map(|topic| topic.partitions.values());
             self.figures.offline_partitions = all().filter(|it| it.leader == NO_LEADER).count();
             self.figures.imbalanced_partitions =

@@ -642,8 +642,9 @@ impl<M: Memory> Partition<M> {
             self.log.replicated(high_watermark);
             self.wake_all(out);
         }
-        if std::mem::replace(&mut self.announced, durable) < durable && !self.followers().is_empty()
-        {
+        let has_advanced = self.announced < durable;
+        self.announced = durable;
+        if has_advanced && !self.followers().is_empty() {
             self.wake_all(out);
         }
         if let State::Follower(follower) = &self.state {

@@ -26,9 +26,15 @@ pub(crate) fn write(value: &impl Serialize) -> serde_json::Result<String> {
 /// Checks that `data` is JSON, and returns it on one line. Numbers keep all their digits.
 pub(crate) fn compact(data: &[u8]) -> serde_json::Result<String> {
     serde_json::from_slice::<IgnoredAny>(data)?;
-    write(&Transcoder::new(&mut serde_json::Deserializer::from_slice(data)))?;
+    check_limits(data)?;
     // In valid JSON, these characters occur only between the tokens.
     Ok(String::from_utf8_lossy(data).replace(['\n', '\r', '\t'], " "))
+}
+
+/// Fails if the JSON in `data` is too large or too deeply nested.
+fn check_limits(data: &[u8]) -> serde_json::Result<()> {
+    write(&Transcoder::new(&mut serde_json::Deserializer::from_slice(data)))?;
+    Ok(())
 }
 
 #[derive(Default)]

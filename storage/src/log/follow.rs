@@ -62,19 +62,26 @@ impl<M: Memory> Log<M> {
         let mut epoch = i32::MIN;
         let mut size = self.active().size;
         let is_aligned = size > 0 && start == self.last_block_bytes();
-        is_aligned
-            && headers.iter().all(|header| {
-                let continues = header.base_offset == end && header.partition_leader_epoch >= epoch;
-                epoch = header.partition_leader_epoch;
-                end = end.saturating_add(i64::from(header.last_offset_delta) + 1);
-                size += header.size() as u64;
-                continues
-                    && end < i64::MAX
-                    && size <= self.config.segment_bytes
-                    && !header.is_control()
-                    && self.check_batch(header, epoch).is_ok()
-                    && !self.must_roll(header, now_ms)
-            })
+        if !is_aligned {
+            return false;
+        }
+        for header in headers {
+            if header.base_offset != end || header.partition_leader_epoch < epoch {
+                return false;
+            }
+            epoch = header.partition_leader_epoch;
+            end = end.saturating_add(i64::from(header.last_offset_delta) + 1);
+            size += header.size() as u64;
+            let fits = end < i64::MAX
+                && size <= self.config.segment_bytes
+                && !header.is_control()
+                && self.check_batch(header, epoch).is_ok()
+                && !self.must_roll(header, now_ms);
+            if !fits {
+                return false;
+            }
+        }
+        true
     }
 
     /// Appends batches without a copy, if [`Log::can_adopt`] allows it. `make` is given the bytes

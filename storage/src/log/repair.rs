@@ -85,7 +85,8 @@ impl SegmentCheck {
     /// # Errors
     /// The file cannot be read.
     pub fn step(&mut self, disk: &mut impl Disk) -> Result<Checked, DiskError> {
-        if !std::mem::replace(&mut self.has_begun, true) {
+        if !self.has_begun {
+            self.has_begun = true;
             disk.forget(&self.path)?;
         }
         let mut bytes = self.read(disk, CHECK_STEP_BYTES)?;

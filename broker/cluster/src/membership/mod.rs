@@ -140,7 +140,8 @@ impl Shards {
     }
 
     fn stop(&mut self) {
-        if !std::mem::replace(&mut self.are_stopping, true) {
+        if !self.are_stopping {
+            self.are_stopping = true;
             self.broadcast(|| Notice::Stop);
         }
     }

@@ -108,7 +108,8 @@ impl Watchdog {
             disk.fitness = disk.symptoms.tick(log_dir.space.is_full() || full.contains(&dir));
             log_dir.set_fit(disk.fitness == Fitness::Fit);
             // Without the probe, a disk that has nothing to write would look fit.
-            if !std::mem::replace(&mut disk.is_probing, true) {
+            if !disk.is_probing {
+                disk.is_probing = true;
                 let dirs = Arc::clone(dirs);
                 let source = self.probe;
                 let job = Box::new(move || match probe(&dirs.open[dir].data, writes) {

@@ -38,8 +38,8 @@ impl Batch {
         self.seen.contains(&(topic.id, index))
     }
 
-    /// Returns false if the request has named this partition before.
-    pub fn is_first(&mut self, topic: &TopicImage, index: i32) -> bool {
+    /// Notes that the request names this partition. Returns false if it has done so before.
+    pub fn insert(&mut self, topic: &TopicImage, index: i32) -> bool {
         self.seen.insert((topic.id, index))
     }
 }
@@ -138,7 +138,7 @@ impl Controller {
             (old.leader != sender, ErrorCode::InvalidRequest),
             (is_stale, ErrorCode::InvalidUpdateVersion),
             (!is_isr_valid || !is_recovery_valid, ErrorCode::InvalidRequest),
-            (!batch.is_first(topic, index), ErrorCode::InvalidRequest),
+            (!batch.insert(topic, index), ErrorCode::InvalidRequest),
         ];
         if let Some((_, code)) = refusals.into_iter().find(|(applies, _)| *applies) {
             return Err(code);
@@ -180,7 +180,9 @@ impl Controller {
             let at = change.new.replicas.iter().position(|id| *id == request.broker_id);
             change.new.directories[at.ok_or(ErrorCode::NotLeaderOrFollower)?] = directory;
             change.drop_unusable();
-            batch.is_first(topic, index).then_some(()).ok_or(ErrorCode::InvalidRequest)?;
+            if !batch.insert(topic, index) {
+                return Err(ErrorCode::InvalidRequest);
+            }
             batch.records.extend(change.finish());
             Ok(())
         };
@@ -286,7 +288,7 @@ impl Controller {
                 return Err(MetadataError::new(ErrorCode::InvalidRequest, text));
             }
         };
-        if !is_needed || !batch.is_first(topic, index) {
+        if !is_needed || !batch.insert(topic, index) {
             let text = "Leader election not needed for topic partition.";
             return Err(MetadataError::new(ErrorCode::ElectionNotNeeded, text));
         }

@@ -131,8 +131,10 @@ impl Controller {
             change.new.adding = Vec::new();
             change.new.removing = Vec::new();
         }
-        let record = change.finish().filter(|_| batch.is_first(topic, index));
-        batch.records.extend(record);
+        if let Some(record) = change.finish() {
+            batch.insert(topic, index);
+            batch.records.push(record);
+        }
         Ok(())
     }
 

@@ -543,7 +543,8 @@ impl Layout {
                 }
                 for &partition in &led[from] {
                     for &to in &partitions[partition].target {
-                        if nodes[to].may_lead && !std::mem::replace(&mut is_seen[to], true) {
+                        if nodes[to].may_lead && !is_seen[to] {
+                            is_seen[to] = true;
                             reached_by[to] = Some(Exchange { from, to, partition, partner: None });
                             queue.push_back(to);
                         }

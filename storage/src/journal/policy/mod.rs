@@ -301,7 +301,8 @@ impl<T: LogTable> Policy<T> {
 
     #[inline]
     fn enqueue(&mut self, key: T::Key, usage: &mut Usage) {
-        if !std::mem::replace(&mut usage.is_waiting, true) {
+        if !usage.is_waiting {
+            usage.is_waiting = true;
             self.waiting.push(key);
         }
     }

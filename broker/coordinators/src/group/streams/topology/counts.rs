@@ -50,9 +50,10 @@ pub(super) fn of_repartition_topics<'a>(
     }
     let mut is_visited = vec![false; subtopologies.len()];
     while let Some((pass, position)) = visits.pop_first() {
-        if std::mem::replace(&mut is_visited[position], true) {
+        if is_visited[position] {
             continue;
         }
+        is_visited[position] = true;
         let subtopology: &'a Subtopology = subtopologies[position];
         let repartitioned = subtopology.repartition_source_topics.iter();
         let known = repartitioned.filter_map(|topic| counts.get(topic.name.as_str()).copied());
