@@ -162,6 +162,13 @@ struct Checkpoints {
     epochs_in_flight: bool,
 }
 
+impl Checkpoints {
+    /// Whether `leader-epoch-checkpoint` has the current leader epochs.
+    fn epochs_are_on_disk(&self) -> bool {
+        !self.epochs_dirty && !self.epochs_in_flight
+    }
+}
+
 impl<M: Memory> Log<M> {
     /// The first offset that can be read.
     pub fn log_start_offset(&self) -> i64 {
@@ -239,8 +246,7 @@ impl<M: Memory> Log<M> {
     /// The log start offset that this log would have if it were opened without a checkpoint.
     pub fn implied_start_offset(&self) -> i64 {
         // While the file of the epochs is outdated, retired segments could be taken for lost ones.
-        let Checkpoints { epochs_dirty, epochs_in_flight, .. } = self.checkpoints;
-        let is_implied = self.config.tiering.is_none() && !epochs_dirty && !epochs_in_flight;
+        let is_implied = self.config.tiering.is_none() && self.checkpoints.epochs_are_on_disk();
         if is_implied { self.first_segment_offset() } else { 0 }
     }
 

@@ -26,10 +26,16 @@ pub struct Stamp {
     pub now_ms: i64,
 }
 
+/// Metadata version 3.4-IV0, from which a registration says if the broker migrates from ZooKeeper.
+const ZK_MIGRATION_FROM: i16 = 8;
+
 /// The version in which a record is written at this metadata version (`broker/KRAFT.md` B6).
 pub fn version_of(record: &MetadataRecord, metadata_version: i16) -> i16 {
+    // Entry i is the first metadata version that writes record version i + 1.
     let steps: &[i16] = match record {
-        MetadataRecord::RegisterBroker(_) => &[0, 8, DIRECTORIES_FROM, CORDONS_FROM],
+        MetadataRecord::RegisterBroker(_) => {
+            &[0, ZK_MIGRATION_FROM, DIRECTORIES_FROM, CORDONS_FROM]
+        }
         MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_) => {
             &[DIRECTORIES_FROM, ELR_FROM]
         }

@@ -55,13 +55,18 @@ pub struct QuorumFigures {
     pub traffic: LinkTraffic,
 }
 
+/// An uncommitted append whose commit latency is being measured.
+struct TimedAppend {
+    end_offset: i64,
+    at_ms: i64,
+}
+
 /// Collects the [`QuorumFigures`] on the controller's thread.
 pub struct Meter {
     /// What has been measured so far.
     pub figures: QuorumFigures,
     end_offset: Option<i64>,
-    /// The end of the log at an append that is not committed yet, and the time of that append.
-    timed: Option<(i64, i64)>,
+    timed: Option<TimedAppend>,
     /// The position of the metadata at which the partitions were counted.
     counted_at: Position,
 }
@@ -94,10 +99,13 @@ impl Meter {
             return;
         }
         it.appended += added;
-        self.timed = self.timed.or((added > 0).then_some((end, now_ms)));
-        if let Some((_, at_ms)) = self.timed.take_if(|(end, _)| *end <= quorum.high_watermark()) {
+        if self.timed.is_none() && added > 0 {
+            self.timed = Some(TimedAppend { end_offset: end, at_ms: now_ms });
+        }
+        if let Some(timed) = self.timed.take_if(|timed| timed.end_offset <= quorum.high_watermark())
+        {
             it.commits += 1;
-            it.commit_ms += now_ms.abs_diff(at_ms);
+            it.commit_ms += now_ms.abs_diff(timed.at_ms);
         }
     }
 

@@ -32,8 +32,17 @@ pub struct Extent {
     pub end_offset: i64,
 }
 
-/// The acknowledged bytes that a failed log has not stored, each with their file and position.
-pub struct Rescue<S>(Vec<(PathBuf, u64, Vec<S>)>);
+/// The acknowledged bytes that a failed log has not stored.
+pub struct Rescue<S> {
+    writes: Vec<RescueWrite<S>>,
+}
+
+/// Consecutive bytes of one segment file.
+struct RescueWrite<S> {
+    path: PathBuf,
+    position: u64,
+    slices: Vec<S>,
+}
 
 impl<S: AsRef<[u8]>> Rescue<S> {
     /// Writes the bytes, and returns the result of flushing them. This blocks.
@@ -41,12 +50,12 @@ impl<S: AsRef<[u8]>> Rescue<S> {
     /// # Errors
     /// A write fails. Unlike a failed flush, it may be repeated.
     pub fn run(self, disk: &mut dyn Disk) -> Result<Result<(), DiskError>, DiskError> {
-        for (path, position, slices) in &self.0 {
+        for RescueWrite { path, position, slices } in &self.writes {
             slices.iter().map(S::as_ref).try_fold(*position, |at, bytes| {
                 disk.write_at(path, at, bytes).map(|()| at + bytes.len() as u64)
             })?;
         }
-        Ok(self.0.iter().try_for_each(|(path, ..)| disk.sync(path)))
+        Ok(self.writes.iter().try_for_each(|write| disk.sync(&write.path)))
     }
 }
 
@@ -181,13 +190,17 @@ impl<M: Memory> Log<M> {
     /// What a failed log [needs its journals for](Log::needs_journal). No op may be in flight. The
     /// log may be opened again only after [`Rescue::run`] and [`Log::rescued`].
     pub fn rescue(&self) -> Rescue<<M::Chunk as Chunk>::Slice> {
-        let pieces = self.open_segments().flat_map(|(segment, writer)| {
+        let writes = self.open_segments().flat_map(|(segment, writer)| {
             Kind::ALL.into_iter().filter(|kind| writer.needs(*kind)).map(|kind| {
                 let slices = segment.tail.slices(writer.stored(kind)..writer.protected(kind));
-                (self.dir.join(segment.log_name()), writer.stored(kind), slices)
+                RescueWrite {
+                    path: self.dir.join(segment.log_name()),
+                    position: writer.stored(kind),
+                    slices,
+                }
             })
         });
-        Rescue(pieces.collect())
+        Rescue { writes: writes.collect() }
     }
 
     /// Takes the result of the flush with which [`Rescue::run`] has ended.

@@ -29,6 +29,10 @@ pub(super) type WriteOf<M> = <<M as Memory>::Chunk as Chunk>::Write;
 /// Up to this size, each preallocation doubles a file.
 const DOUBLING_BYTES_MAX: u64 = 1 << 20;
 
+/// A log that writes behind a journal may have this many times `inflight_writes_max` in flight.
+/// Such a log has waited for its turn, so it writes its small chunks all at once.
+const WRITE_BEHIND_FACTOR: usize = 4;
+
 /// Assigns ids to disk ops and records the purpose of each.
 struct Submitter<'a, W> {
     next_id: &'a mut u64,
@@ -97,13 +101,13 @@ impl<M: Memory> Log<M> {
     fn take_segment_ops(&mut self, index: usize, oldest: bool, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         // Files are created in order, so a process crash never leaves a segment missing in between.
         let before = index.checked_sub(1).and_then(|at| self.segments[at].writer.as_ref());
-        let follows = before.is_none_or(|before| before.state == FileState::Open);
+        let follows_open = before.is_none_or(|before| before.state == FileState::Open);
         let follows_sealed = index > 0 && before.is_none();
-        let follows = follows && !self.awaits_first_snapshot(index);
+        let may_create = follows_open && !self.awaits_first_snapshot(index);
         let size_before = index.checked_sub(1).map_or(0, |at| self.segments[at].size);
         let segment = &mut self.segments[index];
         let writer = segment.writer.as_mut().expect("an open segment has a writer");
-        if writer.state == FileState::Absent && !follows {
+        if writer.state == FileState::Absent && !may_create {
             return;
         }
         if segment.size == 0 && follows_sealed && !writer.is_dir_entry_synced {
@@ -193,8 +197,7 @@ impl<M: Memory> Log<M> {
         oldest: bool,
         out: &mut Vec<DiskOp<WriteOf<M>>>,
     ) {
-        let epochs_are_on_disk =
-            !self.checkpoints.epochs_dirty && !self.checkpoints.epochs_in_flight;
+        let epochs_are_on_disk = self.checkpoints.epochs_are_on_disk();
         let Log { segments, producers, .. } = self;
         let segment = &mut segments[index];
         let writer = segment.writer.as_mut().expect("an open segment has a writer");
@@ -242,11 +245,7 @@ impl<M: Memory> Log<M> {
             }
             // Oldest first, because a recovery point after this segment covers all earlier
             // segments.
-            SealStep::Synced
-                if oldest
-                    && !self.checkpoints.epochs_dirty
-                    && !self.checkpoints.epochs_in_flight =>
-            {
+            SealStep::Synced if oldest && self.checkpoints.epochs_are_on_disk() => {
                 let files = segment.index_files();
                 self.hand_out_seal_files(index, files, out);
             }
@@ -391,17 +390,18 @@ fn write_end<C: Chunk>(config: &LogConfig, segment: &Segment<C>, writer: &Writer
     let is_busy = !writer.flights.is_empty();
     let blocks_end = block_floor(segment.size);
     let if_larger = |end, bytes| if end >= block_ceil(writer.submitted) + bytes { end } else { 0 };
-    match (writer.is_write_behind, is_busy) {
-        (false, false) => segment.size,
-        (false, true) => if_larger(blocks_end, config.gather_bytes),
-        _ if writer.due.write <= writer.submitted => {
-            if_larger(segment.tail.pieces_end(config.gather_bytes), config.gather_bytes)
-        }
-        // A partial block has to be written a second time, so it stays back unless it is due.
-        (true, false) if writer.due.write <= blocks_end => blocks_end,
-        (true, false) => segment.size,
-        (true, true) => if_larger(blocks_end, BLOCK_BYTES),
+    if !writer.is_write_behind {
+        return if is_busy { if_larger(blocks_end, config.gather_bytes) } else { segment.size };
     }
+    let is_due = writer.due.write > writer.submitted;
+    if !is_due {
+        return if_larger(segment.tail.pieces_end(config.gather_bytes), config.gather_bytes);
+    }
+    if is_busy {
+        return if_larger(blocks_end, BLOCK_BYTES);
+    }
+    // A partial block has to be written a second time, so it stays back unless it is due.
+    if writer.due.write <= blocks_end { blocks_end } else { segment.size }
 }
 
 /// The written bytes for whose flush a producer waits, or an owner that has left the journal.
@@ -474,8 +474,8 @@ fn take_fresh<C: Chunk>(
     }
     let writer = segment.writer.as_mut().expect("an open segment has a writer");
     let fresh_from = block_ceil(writer.submitted);
-    // A log behind a journal has waited for its turn, so it writes its small chunks all at once.
-    let writes_max = config.inflight_writes_max * if writer.is_write_behind { 4 } else { 1 };
+    let factor = if writer.is_write_behind { WRITE_BEHIND_FACTOR } else { 1 };
+    let writes_max = config.inflight_writes_max * factor;
     let has_partial_block = writer.submitted < fresh_from;
     if writer.submitted >= upto
         || writer.flights.len() + usize::from(has_partial_block) >= writes_max
