@@ -297,7 +297,10 @@ impl<M: Memory> Log<M> {
 
     /// Bytes of batches that are appended and still to be written.
     pub fn unwritten_bytes(&self) -> u64 {
-        let open = self.segments.range(self.first_open()..).filter(|_| !self.is_failed());
+        if self.is_failed() {
+            return 0;
+        }
+        let open = self.segments.range(self.first_open()..);
         open.filter_map(|it| Some(it.size - it.writer.as_ref()?.written)).sum()
     }
 

@@ -102,8 +102,10 @@ impl<C: Chunk> Tail<C> {
 
     /// About how many bytes of memory [`Tail::evict`] must keep if all below `clean` is on disk.
     pub fn dirty_bytes(&self, clean: u64) -> u64 {
-        let last = self.chunks.back().filter(|_| clean < self.end);
-        last.map_or(0, |last| last.full_at - clean.min(last.at))
+        if clean >= self.end {
+            return 0;
+        }
+        self.chunks.back().map_or(0, |last| last.full_at - clean.min(last.at))
     }
 
     /// The last chunk, which is prefetched together with its place.

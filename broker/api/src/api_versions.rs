@@ -52,8 +52,10 @@ fn respond(
         || (is_software_name(&body.client_software_name)
             && is_software_name(&body.client_software_version));
     let refusal = |error_code| ApiVersionsResponse { error_code, ..Default::default() };
+    if !valid {
+        return refusal(ErrorCode::InvalidRequest);
+    }
     let node_id = match body.expected_cluster_id.as_str() {
-        _ if !valid => return refusal(ErrorCode::InvalidRequest),
         "" => -1,
         id if id == &*image.cluster_id => node_id,
         _ => return refusal(ErrorCode::InconsistentClusterId),

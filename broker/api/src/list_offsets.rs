@@ -41,8 +41,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) 
     let twice = named_twice(&body);
     let mut told = HashSet::new();
     for topic in &body.topics {
-        let world = view.open(Describe, Resource::topic(&topic.name));
-        let known = world.ok().and_then(|it| it.topics.named(&topic.name));
+        let authorized = view.open(Describe, Resource::topic(&topic.name));
+        let known = authorized.ok().and_then(|it| it.topics.named(&topic.name));
         let name: Arc<str> = topic.name.as_str().into();
         let mut indexes = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
@@ -68,15 +68,16 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) 
                 is_for_any_replica: body.replica_id == DEBUGGING_REPLICA
                     && ![LATEST_TIERED, EARLIEST_PENDING_UPLOAD].contains(&partition.timestamp),
             });
-            let place = known.and_then(|topic| topic.place(index));
-            places.push(world.and(match place {
-                _ if twice.contains(&named) => Err(ErrorCode::InvalidRequest),
-                _ if !speaks(request.version, partition.timestamp) => {
-                    Err(ErrorCode::UnsupportedVersion)
-                }
-                Some(place) => Ok(place),
-                None => Err(ErrorCode::UnknownTopicOrPartition),
-            }));
+            let place = if let Err(code) = authorized {
+                Err(code)
+            } else if twice.contains(&named) {
+                Err(ErrorCode::InvalidRequest)
+            } else if !speaks(request.version, partition.timestamp) {
+                Err(ErrorCode::UnsupportedVersion)
+            } else {
+                known.and_then(|topic| topic.place(index)).ok_or(ErrorCode::UnknownTopicOrPartition)
+            };
+            places.push(place);
         }
         topics.push((name, indexes));
     }

@@ -191,7 +191,9 @@ impl Cutter {
                 piece.encoded.put(entry);
             }
         }
-        self.pieces.extend((piece.count > 0).then_some(piece));
+        if piece.count > 0 {
+            self.pieces.push_back(piece);
+        }
         self.elements += REQUEST_ELEMENTS_MAX - input.weight_left() / ELEMENT_WEIGHT;
         if self.elements > LONG_ELEMENTS_MAX { Err(DecodeError::TooHeavy) } else { Ok(()) }
     }

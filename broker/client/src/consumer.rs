@@ -184,8 +184,8 @@ impl Consumer {
         if now() >= self.refresh_at {
             let keys = admin.partitions(&self.options.topic, &self.options.partitions)?;
             self.refresh_at = now() + REFRESH_EVERY;
-            for (_, index) in keys.iter().filter(|_| self.options.follow) {
-                if !self.unplaced.contains(index) {
+            for (_, index) in &keys {
+                if self.options.follow && !self.unplaced.contains(index) {
                     // Everything in a partition that was added meanwhile is new.
                     self.cursors.entry(*index).or_insert(Cursor { position: 0, end: i64::MAX });
                 }

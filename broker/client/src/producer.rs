@@ -195,7 +195,9 @@ impl Producer {
             queues.entry(index.unwrap_or(self.sticky)).or_default().push_back(place);
         }
         let mut errors = queues.keys().filter_map(|it| admin.leader(&self.topic, *it).err());
-        errors.find(|error| !error.is_transient()).map_or(Ok(()), Err)?;
+        if let Some(error) = errors.find(|error| !error.is_transient()) {
+            return Err(error);
+        }
         Ok(queues)
     }
 
@@ -280,7 +282,11 @@ impl Producer {
             }
         }
         let worst = failures.into_iter().min_by_key(Error::is_transient);
-        worst.or((!pending.is_empty()).then(Error::incomplete)).map_or(Ok(()), Err)
+        match worst {
+            Some(error) => Err(error),
+            None if pending.is_empty() => Ok(()),
+            None => Err(Error::incomplete()),
+        }
     }
 
     /// Takes a leader's answer for one partition.

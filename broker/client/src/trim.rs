@@ -50,7 +50,9 @@ impl Admin {
                 let why = format!("the leader of {topic}-{partition} does not answer");
                 return Err(Error::new(ErrorKind::Unavailable, why));
             };
-            plan.extend((start < before).then_some(Trim { partition, start, before }));
+            if start < before {
+                plan.push(Trim { partition, start, before });
+            }
         }
         Ok(plan)
     }

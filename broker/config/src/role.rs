@@ -122,7 +122,9 @@ pub(crate) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Repo
     let join =
         join.filter(|it| voters.is_none() && overrides(it, strongest(combined).as_ref(), report));
     let is_from_flag = voters.is_some();
-    if let Some(join) = join.as_ref().filter(|_| option.is_none() || !has("controller")) {
+    if let Some(join) = join.as_ref()
+        && (option.is_none() || !has("controller"))
+    {
         return member(parse(join, false, report));
     }
     let [voters, bootstrap] = if is_from_flag || join.is_some() { [voters, join] } else { lists };

@@ -122,7 +122,10 @@ pub fn decode(cluster_id: &str, id: SnapshotId, mut bytes: &[u8]) -> Result<Imag
 }
 
 fn first_control_record(batch: &Batch<'_>) -> Option<ControlRecord> {
-    batch.walk().ok().filter(|_| batch.header().is_control())?;
+    if !batch.header().is_control() {
+        return None;
+    }
+    batch.walk().ok()?;
     let record = batch.records().next()?.ok()?;
     ControlRecord::decode(record.key?, record.value?).ok()
 }

@@ -83,7 +83,10 @@ impl SnapshotSchedule {
     /// Removes and returns the oldest snapshot if it is too old, or if all snapshots plus a log of
     /// `log_bytes` exceed the size limit. The newest snapshot is never removed.
     pub fn take_expired(&mut self, now_ms: i64, log_bytes: u64) -> Option<SnapshotId> {
-        let oldest = self.files.front().filter(|_| self.files.len() > 1)?;
+        if self.files.len() <= 1 {
+            return None;
+        }
+        let oldest = self.files.front()?;
         let bytes = log_bytes + self.files.iter().map(|file| file.bytes).sum::<u64>();
         let exceeds = |value: i64, limit: i64| limit >= 0 && value > limit;
         let has_expired = exceeds(bytes as i64, self.settings.retention_bytes)

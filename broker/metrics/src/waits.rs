@@ -234,7 +234,8 @@ pub fn tally(
     who: impl FnOnce() -> String,
 ) {
     let Some(known) = list.iter_mut().find(|it| it.reason == reason) else {
-        return list.push(Waiting { reason, count: 1, longest: waited, who: who() });
+        list.push(Waiting { reason, count: 1, longest: waited, who: who() });
+        return;
     };
     known.count += 1;
     if waited > known.longest {

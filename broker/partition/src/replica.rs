@@ -632,8 +632,9 @@ impl<M: Memory> Partition<M> {
             // markers to retry.
             self.all_waiters.retain(|&(_, waiter)| {
                 let is_marker = matches!(waiter.what, WaitsFor::Marker(_));
-                out.acknowledged
-                    .extend(is_marker.then_some((waiter, ErrorCode::NotEnoughReplicasAfterAppend)));
+                if is_marker {
+                    out.acknowledged.push((waiter, ErrorCode::NotEnoughReplicasAfterAppend));
+                }
                 !is_marker
             });
         }

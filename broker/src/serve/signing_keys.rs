@@ -30,7 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) fn start(config: &Config, status: &Arc<SharedStatus>) -> anyhow::Result<()> {
     for source in &config.logins.key_sources {
         let first = load(source);
-        if let Some(why) = first.as_ref().err().filter(|_| source.url.starts_with("file:")) {
+        if let Err(why) = &first
+            && source.url.starts_with("file:")
+        {
             bail!("{}: {why:#}", source.origin);
         }
         report(source, status, &first);

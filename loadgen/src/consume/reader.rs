@@ -29,7 +29,9 @@ impl Checks {
     pub fn finish(self) -> Verdict {
         let mut verdict = Verdict::default();
         // An interrupted run has not read everything, so it cannot report messages as missing.
-        if let Some(acks) = self.acks.filter(|_| !crate::interrupt::was_asked()) {
+        if let Some(acks) = self.acks
+            && !crate::interrupt::was_asked()
+        {
             acks.finish(&self.checker, &mut verdict);
         }
         verdict.add(self.checker.finish());

@@ -162,7 +162,8 @@ impl Batches {
         let mut full = set(capacity);
         let is_fixed = producing.batch_messages.is_some();
         // The capacity and the gain of compression depend on each other, and settle quickly.
-        for _ in (0..3).filter(|_| !is_fixed) {
+        let rounds = if is_fixed { 0 } else { 3 };
+        for _ in 0..rounds {
             let margin = if is_compressed { COMPRESSION_MARGIN } else { 1.0 };
             let room = producing.batch_bytes.saturating_sub(HEADER_BYTES) as f64 / margin;
             let most = BATCH_BYTES_MAX / mean_bytes(&full, Compression::None);

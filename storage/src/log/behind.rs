@@ -137,7 +137,10 @@ impl<M: Memory> Log<M> {
 
     /// A journal has an extent, with the durability of its kind.
     pub(crate) fn journaled(&mut self, kind: Kind, extent: &Extent) {
-        let index = self.segment_index(extent.file).filter(|_| !self.is_failed());
+        if self.is_failed() {
+            return;
+        }
+        let index = self.segment_index(extent.file);
         if let Some(writer) = index.and_then(|index| self.segments[index].writer.as_mut()) {
             let end = BatchAt { offset: extent.end_offset, position: extent.positions.end };
             writer.journaled[kind as usize] = end;

@@ -45,7 +45,10 @@ impl<M: Memory> Log<M> {
     /// The offset below which `local.retention.*` would delete the local segments of a tiered log,
     /// if it may delete up to `bound`. Returns `None` if it would delete nothing.
     pub fn local_excess(&self, now_ms: i64, bound: i64) -> Option<i64> {
-        let tiering = self.config.tiering.filter(|_| self.failure.is_none())?;
+        if self.failure.is_some() {
+            return None;
+        }
+        let tiering = self.config.tiering?;
         // A timestamp in the future must not keep a segment on the disk (KAFKA-20609).
         let age_ms = |segment: &Segment<M::Chunk>| match segment.age_ms(now_ms) {
             ..0 => now_ms.saturating_sub(segment.modified_ms),

@@ -227,7 +227,9 @@ impl Inbound {
 
     fn log_close(&mut self, conn: ConnId, why: &dyn Display) {
         let peer = self.group(conn).sessions.get(&conn).map(|it| it.peer.ip());
-        if let Some(peer) = peer.filter(|_| self.lines.allow()) {
+        if let Some(peer) = peer
+            && self.lines.allow()
+        {
             tracing::warn!(%peer, %why, "closed a connection to the controller");
         }
     }
@@ -318,7 +320,9 @@ impl Inbound {
                     Err(error) => broken.push((conn, error.to_string())),
                     Ok(_) if of_login.is_some() && is_in_the_way => in_the_way.push(conn),
                     Ok(Some(size)) if size <= it.input_bytes() && core.queued_bytes(conn) == 0 => {
-                        found.extend(self.busy.insert(conn).then_some((conn, size)));
+                        if self.busy.insert(conn) {
+                            found.push((conn, size));
+                        }
                     }
                     Ok(_) => {}
                 }

@@ -331,7 +331,9 @@ impl Repairs {
 
     /// Keeps a copy of each damaged file, and removes the files that the controller will not use.
     fn remove_unusable(&self, data: &DataDir) -> io::Result<()> {
-        if let Some(flushed) = self.flushed.filter(|_| !self.damaged.is_empty()) {
+        if let Some(flushed) = self.flushed
+            && !self.damaged.is_empty()
+        {
             data.replace(path(FLUSHED_FILE), &recovery::render_flushed(flushed, self.commits))?;
         }
         if self.flushed.is_none() && data.exists(path(FLUSHED_FILE))? {

@@ -400,7 +400,9 @@ impl MembershipThread {
             let is_nearly_full = shards.disks(&self.membership).is_some_and(Disks::is_nearly_full);
             self.membership.usage = Some(BrokerUsage { is_nearly_full, ..BrokerUsage::default() });
         }
-        if let Some(delta) = self.unsent.take().filter(|_| !shards.are_stopping) {
+        if let Some(delta) = self.unsent.take()
+            && !shards.are_stopping
+        {
             shards.broadcast(|| Notice::Delta(Arc::clone(&delta)));
         }
         if let Some(holds) = self.surveyor.poll(core, cluster, &self.image, is_tick) {

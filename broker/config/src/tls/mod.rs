@@ -226,7 +226,9 @@ fn warn_of_ignored_client_auth(
     let own = format!("listener.name.{}.{}", name.to_lowercase(), listener::CLIENT_AUTH);
     let general = sources.setting(listener::CLIENT_AUTH);
     let general = general.filter(|it| !it.value.eq_ignore_ascii_case("none"));
-    if let Some(given) = general.filter(|_| protocol.has_sasl() && sources.setting(&own).is_none())
+    if let Some(given) = general
+        && protocol.has_sasl()
+        && sources.setting(&own).is_none()
     {
         let why = format!("as in Kafka, this does not apply to {name}, which has SASL. Set {own}");
         report.warn(given.origin, why);

@@ -259,7 +259,9 @@ impl Controller {
             })
             .map_err(|error| MetadataError::new(ErrorCode::InvalidRequest, error))?;
         check_cordon_support(self.image(), resource)?;
-        if let Some(job) = next.get(balance::PLAN).filter(|_| asked.contains(&balance::PLAN)) {
+        if let Some(job) = next.get(balance::PLAN)
+            && asked.contains(&balance::PLAN)
+        {
             self.check_job(job)?;
         }
         if !self.has_elr() {

@@ -418,7 +418,9 @@ impl Controller {
         if moving.partitions == 0 {
             return self.end_round(now_ms, job.map(|it| it.task), out);
         }
-        if let Some(job) = job.filter(|_| self.unreported_broker().is_none()) {
+        if let Some(job) = job
+            && self.unreported_broker().is_none()
+        {
             // Without the growth, a partition that gets more than the rate would never catch up.
             let wanted = job.rate.saturating_add(moving.growth);
             let is_close = |it: i64| it.abs_diff(wanted) <= job.rate.unsigned_abs() / 10;

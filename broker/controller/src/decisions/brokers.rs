@@ -157,7 +157,9 @@ impl Controller {
             _ => false,
         };
         let count = records.iter().filter(is_unclean).count();
-        self.sessions.notices.extend((count > 0).then_some(Notice::UncleanElections(count)));
+        if count > 0 {
+            self.sessions.notices.push(Notice::UncleanElections(count));
+        }
         records
     }
 

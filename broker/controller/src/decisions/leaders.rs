@@ -320,7 +320,9 @@ impl Controller {
         let everything = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
         self.plan_elections(&everything, &mut batch);
         let count = batch.records.len();
-        self.sessions.notices.extend((count > 0).then_some(Notice::Rebalanced(count)));
+        if count > 0 {
+            self.sessions.notices.push(Notice::Rebalanced(count));
+        }
         self.append_split(now_ms, batch.records, out);
     }
 }

@@ -289,7 +289,9 @@ impl ControllerNode {
         let mut nodes = self.quorum.voters().to_vec();
         for id in partition.observers.iter().map(|it| it.replica_id) {
             let endpoint = self.image().controllers.get(&id).and_then(|it| it.endpoints.first());
-            if let Some(it) = endpoint.filter(|_| nodes.iter().all(|node| node.id != id)) {
+            if let Some(it) = endpoint
+                && nodes.iter().all(|node| node.id != id)
+            {
                 nodes.push(bootstrap::voter(id, Uuid::ZERO, &it.name, &it.host, it.port));
             }
         }

@@ -154,8 +154,12 @@ impl Controller {
             replaced += usize::from(!is_last_leader);
         }
         let notices = &mut self.sessions.notices;
-        notices.extend((!records.is_empty()).then_some(Notice::UncleanElections(records.len())));
-        notices.extend((replaced > 0).then_some(Notice::LastLeadersReplaced(replaced)));
+        if !records.is_empty() {
+            notices.push(Notice::UncleanElections(records.len()));
+        }
+        if replaced > 0 {
+            notices.push(Notice::LastLeadersReplaced(replaced));
+        }
         let waiting = request.log_ends.len() - records.len();
         notices.extend(
             (has_warned && !had_warned && waiting > 0).then_some(Notice::ElectionsWait(waiting)),

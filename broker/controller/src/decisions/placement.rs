@@ -44,7 +44,9 @@ pub(super) fn place(
             active.len() + fenced.len()
         ));
     }
-    if let Some(job) = balance::planned(image).filter(|_| active.len() > factor.max(1)) {
+    if let Some(job) = balance::planned(image)
+        && active.len() > factor.max(1)
+    {
         active.retain(|broker| job.task.leaving() != Some(broker.id));
     }
     for id in nearly_full {

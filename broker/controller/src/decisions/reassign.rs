@@ -147,10 +147,12 @@ impl Controller {
         for topic in request.topics.iter().flatten() {
             asked.entry(&topic.name).or_default().extend(&topic.partition_indexes);
         }
-        let named = asked.keys().filter_map(|name| self.image().topic_named(name));
-        let all = self.image().topics_by_name().take_while(|_| request.topics.is_none());
+        let listed: Vec<_> = match &request.topics {
+            Some(_) => asked.keys().filter_map(|name| self.image().topic_named(name)).collect(),
+            None => self.image().topics_by_name().collect(),
+        };
         let mut topics = Vec::new();
-        for topic in named.chain(all) {
+        for topic in listed {
             let mut moving: Vec<_> = topic
                 .partitions
                 .iter()

@@ -196,8 +196,10 @@ impl Quorum {
     /// # Errors
     /// The leader lacks a committed record. This node must not go on.
     pub fn fetched(&mut self, now_ms: i64, response: &FetchResponse) -> Result<(), FollowerError> {
-        let sent = self.following.in_flight.take().filter(|_| !self.is_leader());
-        let Some((epoch, from)) = sent else { return Ok(()) };
+        let Some((epoch, from)) = self.following.in_flight.take() else { return Ok(()) };
+        if self.is_leader() {
+            return Ok(());
+        }
         let Some(data) = only(&response.responses).and_then(|it| only(&it.partitions)) else {
             self.following.try_another(now_ms);
             return Ok(());

@@ -252,17 +252,23 @@ impl Directories {
                 (true, _) if is_tiered() => {
                     let mut eligible = partition.isr.iter().chain(&partition.elr);
                     let has_successor = eligible.any(|id| *id != self.node_id);
-                    lost.extend((has_successor && recorded != DIRECTORY_LOST).then_some(of));
+                    if has_successor && recorded != DIRECTORY_LOST {
+                        lost.push(of);
+                    }
                 }
                 (true, Watch::OfflineSince(since_ms)) => {
                     let is_overdue = now_ms - since_ms >= RESIGN_AFTER_MS;
-                    lost.extend((is_overdue && should_leave()).then_some(of));
+                    if is_overdue && should_leave() {
+                        lost.push(of);
+                    }
                 }
                 (true, _) => *watch = Watch::OfflineSince(now_ms),
                 // An Apache leader takes a lost replica back while its partition is idle. To report
                 // it again would change the ISR every second.
                 (false, _) if stands_back => {
-                    lost.extend((recorded != DIRECTORY_LOST && should_leave()).then_some(of));
+                    if recorded != DIRECTORY_LOST && should_leave() {
+                        lost.push(of);
+                    }
                 }
                 // Its shard has yet to create it.
                 (false, _) if dir.is_none() => {}

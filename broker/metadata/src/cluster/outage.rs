@@ -9,6 +9,9 @@ use crate::{Image, PartitionImage, features};
 pub fn leader_to_compare(image: &Image, partition: &PartitionImage) -> Option<i32> {
     let PartitionImage { leader, replicas, isr, elr, last_known_elr, .. } = partition;
     let is_orphaned = *leader == NO_LEADER && isr.is_empty() && elr.is_empty();
-    let last = last_known_elr.first().filter(|_| is_orphaned && replicas.len() > 1)?;
+    if !is_orphaned || replicas.len() <= 1 {
+        return None;
+    }
+    let last = last_known_elr.first()?;
     image.brokers.get(last).filter(|it| features::has_log_ends(&it.features)).map(|it| it.id)
 }

@@ -403,7 +403,10 @@ impl<M: Memory> Partition<M> {
     /// The new proposal for the controller, if there is one.
     pub fn take_isr_change(&mut self) -> Option<IsrChange> {
         let State::Leader(leader) = &mut self.state else { return None };
-        let followers = leader.proposed.as_ref().filter(|_| !leader.is_sent)?.clone();
+        if leader.is_sent {
+            return None;
+        }
+        let followers = leader.proposed.clone()?;
         leader.is_sent = true;
         leader.attempts += 1;
         let Leader { epoch: leader_epoch, partition_epoch, attempts: attempt, .. } = *leader;

@@ -82,11 +82,12 @@ struct Window {
 impl Window {
     /// Takes the stream whose turn it is, unless `bytes_max` bytes are unconfirmed.
     fn next_turn(&mut self, bytes_max: u32) -> Option<TopicPartition> {
+        if self.unconfirmed_bytes >= bytes_max as usize {
+            return None;
+        }
         let later =
             self.last.and_then(|last| self.waiting.range((Excluded(last), Unbounded)).next());
-        let next = *later
-            .or(self.waiting.first())
-            .filter(|_| self.unconfirmed_bytes < bytes_max as usize)?;
+        let next = *later.or(self.waiting.first())?;
         self.last = self.waiting.take(&next);
         self.last
     }

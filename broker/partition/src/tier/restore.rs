@@ -131,11 +131,15 @@ pub fn seed(old: &Image, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<I
 
 /// The partitions of a topic include those that were added after the backup and have a manifest.
 fn partition_count(old: &Image, remote_logs: &RemoteLogs, topic: &TopicImage) -> i32 {
+    let backed_up = topic.partitions.len() as i32;
+    if !is_restored(old, topic.id) {
+        return backed_up;
+    }
     let at = |index| TopicPartition { topic: topic.id, index };
     let held =
         remote_logs.range(at(0)..at(i32::MAX)).filter(|(_, it)| **it != RemoteLog::Unreadable);
-    let last = held.map(|(of, _)| of.index).next_back().filter(|_| is_restored(old, topic.id));
-    (topic.partitions.len() as i32).max(last.map_or(0, |index| index.saturating_add(1)))
+    let last = held.map(|(of, _)| of.index).next_back();
+    backed_up.max(last.map_or(0, |index| index.saturating_add(1)))
 }
 
 /// Places the partition that is the `number`th of the cluster. Only its leader is in sync, so the

@@ -138,7 +138,10 @@ impl Writer {
 
     /// What is wrong and what to do about it, unless the failure may still be a short one.
     pub fn report(&self, now_ms: i64) -> Option<String> {
-        let problem = self.problem.as_ref().filter(|_| self.report_from_ms <= now_ms)?;
+        if now_ms < self.report_from_ms {
+            return None;
+        }
+        let problem = self.problem.as_ref()?;
         let why = match problem {
             Problem::Bucket(error) => format!(
                 "A request to the bucket has failed ({error}). Check the bucket and the \

@@ -151,7 +151,9 @@ impl<M: Memory> Replica<'_, M> {
                 // A partition without its producers is better than one that stays offline.
                 let producers = producers_in(answer)?;
                 let manifest = self.tier.manifest.clone();
-                if let Some(manifest) = manifest.filter(|_| self.is_reconciling()) {
+                if let Some(manifest) = manifest
+                    && self.is_reconciling()
+                {
                     self.resume_after(&manifest, producers);
                 } else {
                     self.tier.claim = None;
