@@ -128,8 +128,6 @@ impl Producer {
             let ask = || cx.cluster.connect_to_any()?.init_producer_id(None);
             identity = Some(retry(cx.options.timeout(), ask)?);
         }
-        let served = 0;
-        let acknowledged_at = 0;
         let mut producer = Producer {
             client,
             state: State {
@@ -138,8 +136,8 @@ impl Producer {
                 identity,
                 transactions,
                 accumulator,
-                served,
-                acknowledged_at,
+                served: 0,
+                acknowledged_at: 0,
             },
             source,
             routes: Vec::new(),

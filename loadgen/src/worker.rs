@@ -201,9 +201,18 @@ impl<'a> Worker<'a> {
             ack_log: options.producing.ack_log.as_deref().map(AckLog::open).transpose()?,
             checks: Vec::new(),
         };
-        let (clients, wakes, timers) = Default::default();
         let number = -(begin_at.div_ceil(SECOND) as i64);
-        Ok(Worker { index, poll, cx, clients, wakes, timers, number, collector, give_up_at: NEVER })
+        Ok(Worker {
+            index,
+            poll,
+            cx,
+            clients: Vec::new(),
+            wakes: Vec::new(),
+            timers: BinaryHeap::new(),
+            number,
+            collector,
+            give_up_at: NEVER,
+        })
     }
 
     /// Runs the clients to their end. A failure is noted in the result, and stops all workers.

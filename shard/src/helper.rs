@@ -178,9 +178,14 @@ impl Threads {
             is_dropped: false,
             has_panicked: false,
         });
-        let work = Condvar::new();
-        let ended = Condvar::new();
-        let pool = Arc::new(Pool { name, threads_max, prepare, state, work, ended });
+        let pool = Arc::new(Pool {
+            name,
+            threads_max,
+            prepare,
+            state,
+            work: Condvar::new(),
+            ended: Condvar::new(),
+        });
         pool.spawn()?;
         Ok(Arc::new(Threads(pool)))
     }

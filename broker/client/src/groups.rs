@@ -210,9 +210,9 @@ impl Admin {
     }
 
     fn coordinators(&mut self, names: &[String]) -> Result<ByGroup<i32>> {
-        let key = String::new();
         let coordinator_keys = names.to_vec();
-        let request = FindCoordinatorRequest { key, key_type: KEY_GROUP, coordinator_keys };
+        let request =
+            FindCoordinatorRequest { key: String::new(), key_type: KEY_GROUP, coordinator_keys };
         let response: FindCoordinatorResponse = self.call(&FIND_COORDINATOR, &request)?;
         let found = response.coordinators.into_iter().map(|it| {
             let id = check_group(&it.key, it.error_code, &it.error_message).map(|()| it.node_id);

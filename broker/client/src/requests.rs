@@ -50,9 +50,14 @@ pub fn create_topic<'a>(
         .into_iter()
         .map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
     let name = name.into();
-    let assignments = Vec::new();
     let configs = configs.collect();
-    let topic = CreatableTopic { name, num_partitions, replication_factor, assignments, configs };
+    let topic = CreatableTopic {
+        name,
+        num_partitions,
+        replication_factor,
+        assignments: Vec::new(),
+        configs,
+    };
     CreateTopicsRequest { topics: vec![topic], ..Default::default() }
 }
 

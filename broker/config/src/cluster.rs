@@ -92,8 +92,15 @@ pub struct ControllerConfig {
 impl ControllerConfig {
     /// A controller that is its own quorum and has no TLS.
     pub(crate) fn new(listener: String, address: Option<SocketAddr>, advertised: Address) -> Self {
-        let (voters, bootstrap) = Default::default();
-        Self { listener, address, advertised, voters, bootstrap, joins_voters: false, tls: None }
+        Self {
+            listener,
+            address,
+            advertised,
+            voters: BTreeMap::new(),
+            bootstrap: Vec::new(),
+            joins_voters: false,
+            tls: None,
+        }
     }
 }
 

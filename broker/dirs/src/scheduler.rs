@@ -137,8 +137,12 @@ pub struct Scheduler<T> {
 impl<T> Scheduler<T> {
     /// An empty queue for the log directory `dir`.
     pub fn new(dir: DirIndex) -> Scheduler<T> {
-        let (waiting, accounts, written_at) = Default::default();
-        Scheduler { dir, waiting, accounts, written_at }
+        Scheduler {
+            dir,
+            waiting: Default::default(),
+            accounts: Default::default(),
+            written_at: None,
+        }
     }
 
     /// Whether a commit or a consumer's read may start without being queued.

@@ -45,9 +45,17 @@ pub struct DiskSpace {
 impl DiskSpace {
     /// A volume that admits nothing until it is measured.
     pub fn new(data: DataDir) -> DiskSpace {
-        let [charged, settled, limit, free, total, reserved] = Default::default();
-        let (is_full, resizing) = Default::default();
-        DiskSpace { data, charged, settled, limit, is_full, free, total, reserved, resizing }
+        DiskSpace {
+            data,
+            charged: AtomicU64::new(0),
+            settled: AtomicU64::new(0),
+            limit: AtomicU64::new(0),
+            is_full: AtomicBool::new(false),
+            free: AtomicU64::new(0),
+            total: AtomicU64::new(0),
+            reserved: AtomicU64::new(0),
+            resizing: Mutex::new(()),
+        }
     }
 
     /// Whether producers are refused.

@@ -80,8 +80,12 @@ impl Default for Meter {
 impl Meter {
     /// A meter that has seen nothing yet.
     pub fn new() -> Meter {
-        let figures = QuorumFigures::default();
-        Meter { figures, end_offset: None, timed: None, counted_at: Position::START }
+        Meter {
+            figures: QuorumFigures::default(),
+            end_offset: None,
+            timed: None,
+            counted_at: Position::START,
+        }
     }
 
     /// Looks at the quorum. Call it in every turn.

@@ -317,8 +317,14 @@ fn give_homes(
                 tracing::error!(partition = live.dir, "{what}");
             }
         } else {
-            let (dir, hint, opened, leftover, is_suspect) = Default::default();
-            homeless.push(OpenedLog { of, dir, hint, opened, leftover, is_suspect });
+            homeless.push(OpenedLog {
+                of,
+                dir: None,
+                hint: RecoveryHint::default(),
+                opened: None,
+                leftover: None,
+                is_suspect: false,
+            });
         }
     }
     for it in recovered {

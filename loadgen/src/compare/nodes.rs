@@ -40,9 +40,7 @@ impl Nodes {
         let addresses = free_addresses(2 * count)?;
         let (clients, controllers) = addresses.split_at(count);
         let bootstrap = clients.join(",");
-        let folders = Vec::new();
-        let processes = Vec::new();
-        let mut nodes = Nodes { bootstrap, folders, processes };
+        let mut nodes = Nodes { bootstrap, folders: Vec::new(), processes: Vec::new() };
         for parent in parents {
             let folder = parent.join(format!("ringlog-compare-data-{}", std::process::id()));
             fs::create_dir(&folder)

@@ -41,8 +41,15 @@ impl<'a> Collector<'a> {
     pub fn new(options: &'a Options, log: Option<HdrLog>) -> Collector<'a> {
         let reached = vec![i64::MIN; options.workers()];
         let live = (!options.json).then(Live::new);
-        let (pending, warm_up, measured) = Default::default();
-        Collector { options, reached, pending, live, log, warm_up, measured }
+        Collector {
+            options,
+            reached,
+            pending: BTreeMap::new(),
+            live,
+            log,
+            warm_up: Second::default(),
+            measured: Second::default(),
+        }
     }
 
     /// Takes a second of one worker.

@@ -85,9 +85,14 @@ impl Accumulator {
     /// Creates an empty accumulator for partitions with these leaders.
     pub fn new(limits: Limits, leaders: &[i32]) -> Accumulator {
         let partitions = leaders.iter().map(|_| Partition::default()).collect();
-        let (destinations, unacknowledged, unsettled, route_at) = Default::default();
-        let mut new =
-            Accumulator { limits, partitions, destinations, unacknowledged, unsettled, route_at };
+        let mut new = Accumulator {
+            limits,
+            partitions,
+            destinations: Vec::new(),
+            unacknowledged: 0,
+            unsettled: 0,
+            route_at: 0,
+        };
         new.route(0, leaders);
         new
     }
@@ -109,8 +114,11 @@ impl Accumulator {
         for partition in (start..leaders.len()).chain(0..start) {
             let broker = leaders[partition];
             if broker != NO_LEADER && self.destinations.iter().all(|it| it.broker != broker) {
-                let partitions = VecDeque::new();
-                self.destinations.push(Destination { broker, partitions, due_at: NEVER });
+                self.destinations.push(Destination {
+                    broker,
+                    partitions: VecDeque::new(),
+                    due_at: NEVER,
+                });
             }
             self.partitions[partition].leader = broker;
             self.partitions[partition].listed_in = None;

@@ -83,8 +83,13 @@ pub(crate) struct Handshakes<C> {
 
 impl<C: Copy + Send + 'static> Handshakes<C> {
     pub(crate) fn new() -> Handshakes<C> {
-        let (waiting, deadlines) = Default::default();
-        Handshakes { held_bytes: 0, waiting, running: 0, results: channel(), deadlines }
+        Handshakes {
+            held_bytes: 0,
+            waiting: VecDeque::new(),
+            running: 0,
+            results: channel(),
+            deadlines: VecDeque::new(),
+        }
     }
 
     /// Starts the clock of a handshake.

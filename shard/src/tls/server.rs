@@ -37,8 +37,11 @@ impl ServerTls {
                 .with_cert_resolver(key);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        let (completed, failed) = Default::default();
-        Ok(ServerTls(Arc::new(Shared { config: RwLock::new(Arc::new(config)), completed, failed })))
+        Ok(ServerTls(Arc::new(Shared {
+            config: RwLock::new(Arc::new(config)),
+            completed: AtomicU64::new(0),
+            failed: AtomicU64::new(0),
+        })))
     }
 
     /// Makes new connections use the certificates of `other`. Open connections stay as they are.

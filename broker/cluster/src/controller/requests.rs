@@ -85,15 +85,14 @@ fn row_of(key: i16) -> Option<&'static Row> {
 
 impl Requests {
     pub fn new(inbound: Inbound, authorizer: Option<Arc<Authorizer>>) -> Requests {
-        let (waiting, heartbeats, audit) = Default::default();
         Requests {
             inbound,
-            waiting,
-            heartbeats,
+            waiting: FxHashMap::default(),
+            heartbeats: FxHashMap::default(),
             authorizer,
             reports_acls: false,
             unenforced_acls: None,
-            audit,
+            audit: Audit::default(),
         }
     }
 

@@ -529,13 +529,12 @@ impl Service for MembershipThread {
                 // Nobody may hand partitions to this broker before it has been judged.
                 offline.set_fitness(Fitness::Doubtful);
                 let on_ready = Some(on_ready);
-                let unfenced_offset = None;
                 let shards = Shards {
                     remote,
                     offline,
                     dirs,
                     on_ready,
-                    unfenced_offset,
+                    unfenced_offset: None,
                     are_stopping: false,
                     usage: Collector::default(),
                 };

@@ -68,8 +68,7 @@ pub(super) fn resolve(
     let at = known.iter().position(|it| it.url == url.value).unwrap_or_else(|| {
         let origin = url.origin.place;
         let url = url.value;
-        let keys = Arc::default();
-        known.push(KeySource { url, origin, refresh, backoff, backoff_max, keys });
+        known.push(KeySource { url, origin, refresh, backoff, backoff_max, keys: Arc::default() });
         known.len() - 1
     });
     Some(JwtRules {

@@ -80,9 +80,14 @@ impl GroupMetrics {
             tracing::warn!(%error, "a thread cannot be started, so /metrics will show no groups");
             return None;
         }
-        let begun = None;
-        let latest = None;
-        Some(GroupMetrics { clocks, requests, results, begun, is_collecting: false, latest })
+        Some(GroupMetrics {
+            clocks,
+            requests,
+            results,
+            begun: None,
+            is_collecting: false,
+            latest: None,
+        })
     }
 
     /// The part of `/metrics` about groups. This blocks for at most [`WAIT_MAX`].

@@ -331,14 +331,13 @@ impl ControllerNode {
             .is_some_and(|it| !it.fenced && it.incarnation != self.node.incarnation);
         if quorum.is_dynamic() && self.joins_voters && !quorum.is_or_was_voter() && !is_id_taken {
             let timeout_ms = quorum.config().fetch_timeout_ms as i32;
-            let ack_when_committed = true;
             return Some(OwnRequest::Join(AddRaftVoterRequest {
                 cluster_id,
                 timeout_ms,
                 voter_id,
                 voter_directory_id,
                 listeners,
-                ack_when_committed,
+                ack_when_committed: true,
             }));
         }
         if quorum.is_dynamic() && listed.is_some_and(|it| it.endpoints != own.endpoints) {

@@ -70,8 +70,12 @@ pub struct Homes {
 impl Homes {
     /// An empty table.
     pub fn new(dirs: usize, shards: usize) -> Homes {
-        let (homes, preferred) = Default::default();
-        Homes { homes, counts: vec![vec![0; shards]; dirs], preferred, requests: 0 }
+        Homes {
+            homes: BTreeMap::new(),
+            counts: vec![vec![0; shards]; dirs],
+            preferred: BTreeMap::new(),
+            requests: 0,
+        }
     }
 
     /// Where a replica is, unless it has no directory.

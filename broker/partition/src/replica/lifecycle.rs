@@ -115,8 +115,12 @@ pub struct ClosedLogs<M: Memory> {
 
 impl<M: Memory> Default for ClosedLogs<M> {
     fn default() -> ClosedLogs<M> {
-        let (logs, queue, attempts) = Default::default();
-        ClosedLogs { logs, queue, attempts, changing: 0 }
+        ClosedLogs {
+            logs: FxHashMap::default(),
+            queue: VecDeque::new(),
+            attempts: FxHashMap::default(),
+            changing: 0,
+        }
     }
 }
 

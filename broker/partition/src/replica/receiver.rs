@@ -67,9 +67,14 @@ impl Receiver {
         let action = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
         self.entries.push(Entry { stream: id, action });
         let confirmed = Confirmed { offset, log_start };
-        let wants_confirmation = false;
-        let is_over = false;
-        let stream = Stream { id, position, confirmed, wants_confirmation, is_single, is_over };
+        let stream = Stream {
+            id,
+            position,
+            confirmed,
+            wants_confirmation: false,
+            is_single,
+            is_over: false,
+        };
         self.streams.insert(of, stream);
         self.writing.remove(&of);
     }

@@ -101,9 +101,9 @@ impl ConsumerGroup {
             || last_version < at.topics.created_version()
             || !(last_ms..=due).contains(&at.now_ms);
         let since_ms = at.now_ms;
-        let done = BTreeMap::new();
         let rights = client.rights.clone();
-        let resolving = Resolving { since_ms, rights, todo, current: None, done, begun: None };
+        let resolving =
+            Resolving { since_ms, rights, todo, current: None, done: BTreeMap::new(), begun: None };
         (refresh && !resolving.todo.is_empty()).then_some(resolving)
     }
 

@@ -58,11 +58,13 @@ pub(super) struct Current {
 
 impl Default for Current {
     fn default() -> Current {
-        let assigned = Held::default();
-        let revoking = Held::default();
-        let epoch = EPOCH_JOIN;
-        let previous_epoch = EPOCH_JOIN;
-        Current { epoch, previous_epoch, state: MEMBER_STABLE, assigned, revoking }
+        Current {
+            epoch: EPOCH_JOIN,
+            previous_epoch: EPOCH_JOIN,
+            state: MEMBER_STABLE,
+            assigned: Held::default(),
+            revoking: Held::default(),
+        }
     }
 }
 

@@ -84,8 +84,12 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
     /// An empty cache.
     pub fn new(limits: Limits) -> Cache<S> {
         let entries = Entries::new(limits);
-        let readers = Readers::default();
-        Cache { entries, readers, damaged: BTreeMap::new(), next_report_ms: i64::MIN }
+        Cache {
+            entries,
+            readers: Readers::default(),
+            damaged: BTreeMap::new(),
+            next_report_ms: i64::MIN,
+        }
     }
 
     /// The bytes that indexes and chunks take now, and their limit.
@@ -209,10 +213,9 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         bytes_max: usize,
         min_one: bool,
     ) -> Result<Records<S>, Miss> {
-        let parts = Vec::new();
-        let aborted = Vec::new();
         let from = offsets.start;
-        let mut records = Records { parts, bytes: 0, aborted, next_offset: from };
+        let mut records =
+            Records { parts: Vec::new(), bytes: 0, aborted: Vec::new(), next_offset: from };
         let filled = self.fill(source, &mut records, offsets.end, bytes_max, min_one);
         if matches!(filled, Ok(()) | Err(Miss::Loading)) {
             let read = from..records.next_offset;
