@@ -108,7 +108,7 @@ impl<C: Chunk> Tail<C> {
         self.chunks.back().map_or(0, |last| last.full_at - clean.min(last.at))
     }
 
-    /// The last chunk, which is prefetched together with its place.
+    /// Returns the last chunk, and prefetches its descriptor into the CPU cache.
     pub fn prefetch_last(&self) -> Option<&C> {
         self.chunks.back().inspect(|last| C::prefetch(*last)).map(|last| &last.chunk)
     }

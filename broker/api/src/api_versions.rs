@@ -88,7 +88,7 @@ fn answer(
     api_keys: Vec<ApiVersion>,
 ) -> ApiVersionsResponse {
     supported.retain(|range| version >= 4 || range.min > 0);
-    // The quorum's own level stands in control records.
+    // kraft.version is stored in control records, not in FeatureLevelRecords.
     let quorum = image.quorum.kraft_version.filter(|level| *level > 0);
     let quorum = quorum.map(|level| (features::KRAFT_VERSION, level));
     let levels = image.features.iter().map(|(name, level)| (name.as_str(), *level));

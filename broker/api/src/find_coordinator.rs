@@ -97,8 +97,9 @@ pub fn topic_of(config: &Config, kind: Kind) -> CreatableTopic {
         |(name, value): (&str, _)| CreatableTopicConfig { name: name.into(), value: Some(value) };
     CreatableTopic {
         name: kind.topic().into(),
-        num_partitions: i32::try_from(number("num.partitions")).expect("it was checked"),
-        replication_factor: i16::try_from(number("replication.factor")).expect("it was checked"),
+        num_partitions: i32::try_from(number("num.partitions")).expect("the setting was checked"),
+        replication_factor: i16::try_from(number("replication.factor"))
+            .expect("the setting was checked"),
         configs: configs.into_iter().map(config).collect(),
         ..CreatableTopic::default()
     }

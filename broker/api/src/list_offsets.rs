@@ -1,12 +1,13 @@
-//! ListOffsets · key 2 · v1–11.  v4: leader epochs.  v7: -3, the record with the largest timestamp.
-//! v8: -4.  v9: -5. v11: -6.
+//! ListOffsets · key 2 · v1–11.  v4: leader epochs.  v7: `MAX_TIMESTAMP`.  v8: `EARLIEST_LOCAL`.
+//! v9: `LATEST_TIERED`.  v11: `EARLIEST_PENDING_UPLOAD`.
 //!
-//! Without tiered storage, timestamp -4 returns the earliest offset, and -5 and -6 return no
-//! offset (rule 55 of `wire/PROTOCOL.md`). A real timestamp returns the first record at or after
-//! that time, or -1 without an error (rule 56). A read_committed client is never given a record at
-//! or after the last stable offset. A search that needs the disk reads the index and the segment
-//! asynchronously, and decompresses batches on the helper thread. A search is cancelled when its
-//! client disconnects.
+//! Without tiered storage, `EARLIEST_LOCAL` returns the earliest offset. `LATEST_TIERED` and
+//! `EARLIEST_PENDING_UPLOAD` then return no offset (rule 55 of `wire/PROTOCOL.md`).
+//!
+//! A real timestamp returns the first record at or after that time, or -1 without an error (rule
+//! 56). A read_committed client is never given a record at or after the last stable offset. A
+//! search that needs the disk reads the index and the segment asynchronously, and decompresses
+//! batches on the helper thread. A search is cancelled when its client disconnects.
 
 use std::collections::HashSet;
 use std::sync::Arc;

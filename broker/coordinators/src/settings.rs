@@ -40,7 +40,7 @@ fn consumer_config(defaults: &BrokerDefaults) -> ConsumerGroupConfig {
         assignment_interval_ms: int("group.consumer.assignment.interval.ms"),
         regex_refresh_interval_ms: defaults.number("group.consumer.regex.refresh.interval.ms"),
         assignors: assignors.collect(),
-        migration_policy: MigrationPolicy::named(&policy).expect("it was checked"),
+        migration_policy: MigrationPolicy::named(&policy).expect("the setting was checked"),
         ..ConsumerGroupConfig::default()
     }
 }
@@ -50,7 +50,7 @@ pub fn share_config(defaults: &BrokerDefaults) -> ShareCoordinatorConfig {
     let number = |name| defaults.number(&format!("share.coordinator.{name}"));
     let updates = number("snapshot.update.records.per.snapshot");
     ShareCoordinatorConfig {
-        updates_per_snapshot: u32::try_from(updates).expect("it was checked"),
+        updates_per_snapshot: u32::try_from(updates).expect("the setting was checked"),
         prune_interval_ms: number("state.topic.prune.interval.ms"),
         cold_snapshot_interval_ms: number("cold.partition.snapshot.interval.ms"),
     }

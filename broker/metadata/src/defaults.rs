@@ -60,7 +60,7 @@ impl Default for BrokerDefaults {
 impl BrokerDefaults {
     /// The value of a numeric setting that is read at the start.
     pub fn number(&self, name: &str) -> i64 {
-        self.text(name).parse().expect("it was checked")
+        self.text(name).parse().expect("the setting was checked")
     }
 
     /// The value of a setting that is read at the start.
@@ -76,19 +76,19 @@ impl BrokerDefaults {
     /// Takes settings whose values have passed [`check`].
     pub fn new(set: BTreeMap<String, String>) -> BrokerDefaults {
         let text = |name: &str| text(&set, name);
-        let long = |name: &str| text(name).parse::<i64>().expect("it was checked");
-        let int = |name: &str| i32::try_from(long(name)).expect("it was checked");
+        let long = |name: &str| text(name).parse::<i64>().expect("the setting was checked");
+        let int = |name: &str| i32::try_from(long(name)).expect("the setting was checked");
         BrokerDefaults {
             num_partitions: int("num.partitions"),
             default_replication_factor: i16::try_from(int("default.replication.factor"))
-                .expect("it was checked"),
+                .expect("the setting was checked"),
             auto_create_topics_enable: text("auto.create.topics.enable") == "true",
             delete_topic_enable: text("delete.topic.enable") == "true",
             socket_request_max_bytes: int("socket.request.max.bytes"),
             max_connections: int("max.connections"),
             max_connections_per_ip: int("max.connections.per.ip"),
             max_connections_per_ip_overrides: parse_overrides(&text(OVERRIDES))
-                .expect("it was checked"),
+                .expect("the setting was checked"),
             connections_max_idle_ms: long("connections.max.idle.ms"),
             producer_id_expiration_ms: long("producer.id.expiration.ms"),
             log_flush_offset_checkpoint_interval_ms: long(

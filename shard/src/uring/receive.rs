@@ -22,7 +22,8 @@ use crate::buf::{BLOCK_BYTES, Region};
 /// receives of several turns. A spare buffer takes memory only once it has been used.
 const SPARES_MIN: usize = 32;
 
-/// Keeps a group's memory mapped. Each use has its own count of references around this.
+/// Keeps a group's memory mapped. Each buffer wraps this in a reference count of its own, which
+/// shows whether that buffer is lent.
 #[derive(Debug)]
 struct RegionRef(Arc<Region>);
 

@@ -186,7 +186,10 @@ impl<M: Memory> Log<M> {
         if header.producer_id < -1 {
             return Err(AppendError::Malformed);
         }
-        assert!(!header.is_control() || !header.has_producer_id(), "markers have their own way in");
+        assert!(
+            !header.is_control() || !header.has_producer_id(),
+            "control batches must use append_marker"
+        );
         if !header.has_producer_id() {
             return Ok(None);
         }

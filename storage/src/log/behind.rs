@@ -5,8 +5,8 @@
 //! policy keeps the journal's copy until [`Log::is_stored`].
 //!
 //! Invariants:
-//! - The journal's copy begins at or before the end of what the segment has with the same
-//!   durability. So no record is acknowledged before the records in front of it.
+//! - There is no gap between the segment's durable bytes and the journal's. So no record is
+//!   acknowledged before the records in front of it.
 //! - The bytes that depend on a journal stay in memory, so that a failed write can be made up for.
 
 use std::ops::Range;
@@ -68,7 +68,7 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    /// Says whether a journal takes care of all records so far. If so, the log writes only large
+    /// Sets whether a journal takes care of all records so far. If so, the log writes only large
     /// pieces, and what is demanded. Otherwise it writes everything at once.
     pub fn write_behind(&mut self, is_write_behind: bool) {
         let writers = self.segments.iter_mut().rev().map_while(|it| it.writer.as_mut());

@@ -82,7 +82,7 @@ impl<M: Memory> Log<M> {
     }
 
     fn sealed_file(&mut self, index: usize) {
-        let seal = self.writer_mut(index).seal.as_mut().expect("it is being sealed");
+        let seal = self.writer_mut(index).seal.as_mut().expect("the segment is being sealed");
         let SealStep::Files(left) = &mut seal.step else { panic!("files were on their way") };
         *left -= 1;
         if *left > 0 {
@@ -145,7 +145,7 @@ impl<M: Memory> Log<M> {
     }
 
     fn set_seal_step(&mut self, index: usize, step: SealStep) {
-        self.writer_mut(index).seal.as_mut().expect("it is being sealed").step = step;
+        self.writer_mut(index).seal.as_mut().expect("the segment is being sealed").step = step;
     }
 
     /// Advances the written and flushed offsets over the open segments, up to the first hole.

@@ -215,7 +215,7 @@ impl<M: Memory> Log<M> {
             _ => return,
         };
         let checkpoint = self.writer_mut(index).checkpoint.as_mut();
-        checkpoint.expect("it was there").files = Some(files.len());
+        checkpoint.expect("the checkpoint is in progress").files = Some(files.len());
         for (path, bytes) in files {
             let kind = DiskKind::Replace { path, bytes };
             self.hand_out(index, Purpose::CheckpointFile, kind, out);
@@ -269,7 +269,7 @@ impl<M: Memory> Log<M> {
         files: Vec<(PathBuf, Vec<u8>)>,
         out: &mut Vec<DiskOp<WriteOf<M>>>,
     ) {
-        let seal = self.writer_mut(index).seal.as_mut().expect("it is being sealed");
+        let seal = self.writer_mut(index).seal.as_mut().expect("the segment is being sealed");
         seal.step = SealStep::Files(files.len());
         for (path, bytes) in files {
             let kind = DiskKind::Replace { path, bytes };
@@ -404,7 +404,7 @@ fn write_end<C: Chunk>(config: &LogConfig, segment: &Segment<C>, writer: &Writer
     if writer.due.write <= blocks_end { blocks_end } else { segment.size }
 }
 
-/// The written bytes for whose flush a producer waits, or an owner that has left the journal.
+/// The written but unflushed bytes that block an acknowledgement or the release of a journal.
 fn awaited_flush_bytes(config: &LogConfig, writer: &Writer) -> u64 {
     let is_promised = config.durability == Durability::Synced || writer.needs(Kind::Flushed);
     let unflushed = writer.written_mark.position - writer.synced_mark.position;

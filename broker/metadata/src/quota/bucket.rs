@@ -50,7 +50,7 @@ fn samples(statics: &BTreeMap<String, String>, prefix: &str) -> (i64, i64) {
     let number = |name: String| -> i64 {
         let default = || broker_config::find(&name)?.default;
         let text = statics.get(&name).map(String::as_str).or_else(default);
-        text.and_then(|text| trim(text).parse().ok()).expect("it was checked at the start")
+        text.and_then(|text| trim(text).parse().ok()).expect("the setting was checked at the start")
     };
     (number(format!("{prefix}.num")), number(format!("{prefix}.size.seconds")) * 1000)
 }

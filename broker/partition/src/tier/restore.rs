@@ -2,7 +2,8 @@
 //!
 //! The new cluster needs no code of its own for that. It starts from a snapshot of the metadata in
 //! which every partition has a high leader epoch and an empty log. So each leader of a tiered
-//! partition reconciles its log, and continues at the end of its manifest (rule T4).
+//! partition reconciles its log, and continues at the end of its manifest (rule T4 of
+//! [`crate::tier`]).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! Makes a plan in the command. For that it measures the size and the traffic of each partition,
-//! and the disks of each broker. It uses DescribeLogDirs, which Apache brokers answer too.
+//! Plans moves in the CLI instead of on the controller. It measures the size and the traffic of
+//! each partition, and the disks of each broker, with DescribeLogDirs. Apache brokers answer that
+//! request too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

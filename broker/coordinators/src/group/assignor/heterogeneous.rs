@@ -159,11 +159,18 @@ impl<'a> Builder<'a> {
 /// The subscribers of one topic by load, with a range of the least loaded that widens to the right
 /// and a range of the most loaded that widens to the left. Loads within a range are equal when a
 /// pass over it begins.
+///
+/// ```text
+/// sorted: | least loaded -> |     ...     | <- most loaded | nothing to give up |
+///         0             least_end     most_start        most_end
+/// ```
 struct Balancer {
     sorted: Vec<usize>,
+    /// The highest load minus the lowest, before any partition has moved.
     imbalance: i64,
     least_end: usize,
     least_load: i64,
+    /// The index in `sorted` of the next least loaded member.
     least_next: usize,
     most_start: usize,
     most_end: usize,
