@@ -3,7 +3,6 @@
 use ringlog_metadata::MetadataError;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::alter_configs::{AlterConfigsResourceResponse, AlterConfigsResponse};
-use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message as _;
 
 use super::{Reply, ReplyTo};

@@ -179,7 +179,7 @@ mod tests {
         ] {
             let (name, value) = line.split_once('=').expect("a pair");
             let refused = check(name, value).expect_err(line);
-            assert!(refused.contains(why), "{line}: {refused}");
+            assert!(refused.0.contains(why), "{line}: {refused}");
         }
     }
 }

@@ -200,5 +200,5 @@ fn unknown_ids_and_a_registry_that_is_down_cause_few_requests() {
 
     let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let why = decode(&Registry::new(&format!("http://ann:sesame@{closed}")), 1, &[]).unwrap_err();
-    assert!(why.contains("the schema registry fails") && !why.contains("sesame"), "{why}");
+    assert!(why.0.contains("the schema registry fails") && !why.0.contains("sesame"), "{why}");
 }

@@ -75,7 +75,7 @@ fn plain_users_can_come_from_kafkas_static_jaas_file() {
             "listener.security.protocol.map=IN:SASL_PLAINTEXT\nsasl.enabled.mechanisms=PLAIN";
         let config = resolve(file, &[("KAFKA_OPTS", &options)])?;
         let passwords = &config.logins.of(ListenerId(0)).unwrap().credentials.passwords;
-        Ok::<_, String>(passwords.keys().cloned().collect::<Vec<_>>().join(","))
+        anyhow::Ok(passwords.keys().cloned().collect::<Vec<_>>().join(","))
     };
     let shared = format!(
         "Client {{ a.B required; }};\n// users\nKafkaServer{{\n{PLAIN}\n\

@@ -82,7 +82,10 @@ impl Controller {
                  matches. Use fewer or narrower filters.",
                 MATCHES_BYTES_MAX >> 20
             );
-            vec![refused((ErrorCode::InvalidRequest, text)); request.filters.len()]
+            vec![
+                refused(MetadataError::new(ErrorCode::InvalidRequest, text));
+                request.filters.len()
+            ]
         });
         DeleteAclsResponse { throttle_time_ms: 0, filter_results }
     }

@@ -91,7 +91,7 @@ fn what_kafka_refuses() {
         assert_eq!(one(name, value), Err(InvalidSetting(text)));
     }
     let long = "9".repeat(32_768);
-    assert!(one("retention.ms", &long).is_err_and(|text| text.contains("32767 bytes")));
+    assert!(one("retention.ms", &long).is_err_and(|error| error.0.contains("32767 bytes")));
 }
 
 #[test]
