@@ -75,7 +75,7 @@ fn plain_users_can_come_from_kafkas_static_jaas_file() {
             "listener.security.protocol.map=IN:SASL_PLAINTEXT\nsasl.enabled.mechanisms=PLAIN";
         let config = resolve(file, &[("KAFKA_OPTS", &options)])?;
         let passwords = &config.logins.of(ListenerId(0)).unwrap().credentials.passwords;
-        anyhow::Ok(passwords.keys().cloned().collect::<Vec<_>>().join(","))
+        Ok::<_, ConfigError>(passwords.keys().cloned().collect::<Vec<_>>().join(","))
     };
     let shared = format!(
         "Client {{ a.B required; }};\n// users\nKafkaServer{{\n{PLAIN}\n\
@@ -85,7 +85,7 @@ fn plain_users_can_come_from_kafkas_static_jaas_file() {
     let own = format!("{shared} in.KafkaServer {{ {PLAIN} user_c=\"3\"; }};");
     assert_eq!(users(&own).as_deref(), Ok("c"));
     assert!(
-        users("KafkaServer { a.Krb5LoginModule required; };").unwrap_err().contains("Kerberos")
+        users("KafkaServer { a.Krb5LoginModule required; };").unwrap_err().to_string().contains("Kerberos")
     );
-    assert!(users("KafkaServer { a.B required;").unwrap_err().contains("expected sections"));
+    assert!(users("KafkaServer { a.B required;").unwrap_err().to_string().contains("expected sections"));
 }
