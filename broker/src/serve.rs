@@ -395,14 +395,17 @@ fn finish_dir(
     let in_dir = || log_dir.path.clone();
     log_dir.check_mounted().with_context(in_dir)?;
     // A log without a home was deleted during the stop.
-    let is_here = |log: &&ClosedLog| homes.get(log.of).is_none_or(|home| home.concerns(dir));
+    let is_here =
+        |log: &&ClosedLog| homes.get(log.topic_partition).is_none_or(|home| home.concerns(dir));
     let logs: Vec<_> = logs.iter().filter(is_here).collect();
     let needs_journal = !is_complete || logs.iter().any(|log| log.needs_journal);
     // The checkpoints are also written if this fails.
     let removal = if needs_journal { Ok(()) } else { journals::remove(&log_dir.data) };
     let is_clean = is_complete && removal.is_ok() && logs.iter().all(|log| log.clean);
     let ends: Vec<_> = logs.iter().map(|log| log.end.clone()).collect();
-    let history = |log: &&ClosedLog| Some((log.of.topic, log.of.index, log.history.clone()?));
+    let history = |log: &&ClosedLog| {
+        Some((log.topic_partition.topic, log.topic_partition.index, log.history.clone()?))
+    };
     let histories: Vec<_> = logs.iter().filter_map(history).collect();
     let broker_epoch = shared.cluster.broker_epoch().unwrap_or(-1);
     let histories = Step::Replace(PRODUCER_HISTORIES.into(), history::encode(&histories));

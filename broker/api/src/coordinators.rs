@@ -89,7 +89,7 @@ fn addressed(
 ) -> Vec<(Result<TopicPartition, ErrorCode>, CoordinatorRequest)> {
     let mut mentions = HashMap::<String, usize>::new();
     let mut partition = |id: String| {
-        let of = view.coordinator_of(operation, kind, &id)?;
+        let topic_partition = view.coordinator_of(operation, kind, &id)?;
         if weight == Weight::LargeAnswers {
             let count = mentions.entry(id).or_insert(0);
             *count += 1;
@@ -97,7 +97,7 @@ fn addressed(
                 return Err(ErrorCode::UnknownServerError);
             }
         }
-        Ok(of)
+        Ok(topic_partition)
     };
     subrequests.map(|(id, subrequest)| (partition(id), subrequest)).collect()
 }
@@ -128,7 +128,8 @@ impl Request<'_> {
         respond: impl FnOnce(&View<'_>, Responses<Q>) -> R + 'static,
     ) -> Outcome {
         let here = view.own_coordinators(Q::KIND).into_iter();
-        let subrequests = here.map(|of| (Ok(of), subrequest().untyped())).collect();
+        let subrequests =
+            here.map(|topic_partition| (Ok(topic_partition), subrequest().untyped())).collect();
         let respond = self.respond_in(view, |view, answers| respond(view, Responses::new(answers)));
         let weight = Weight::Listing(self.body.len());
         Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
@@ -143,8 +144,8 @@ impl Request<'_> {
         subrequest: Q,
         respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
-        let of = view.coordinator_of(operation, Q::KIND, id);
-        self.call_one(of, subrequest, Weight::Light, respond)
+        let topic_partition = view.coordinator_of(operation, Q::KIND, id);
+        self.call_one(topic_partition, subrequest, Weight::Light, respond)
     }
 
     /// Like [`Request::call_coordinator`], for a commit: its memory is counted while it waits.
@@ -155,18 +156,23 @@ impl Request<'_> {
         subrequest: Q,
         respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
-        let of = view.coordinator_of(Operation::Read, Q::KIND, id);
-        self.call_one(of, subrequest, Weight::Commit(OFFSETS_HELD * self.body.len()), respond)
+        let topic_partition = view.coordinator_of(Operation::Read, Q::KIND, id);
+        self.call_one(
+            topic_partition,
+            subrequest,
+            Weight::Commit(OFFSETS_HELD * self.body.len()),
+            respond,
+        )
     }
 
     fn call_one<Q: TypedRequest, R: Message>(
         &self,
-        of: Result<TopicPartition, ErrorCode>,
+        topic_partition: Result<TopicPartition, ErrorCode>,
         subrequest: Q,
         weight: Weight,
         respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
-        let subrequests = vec![(of, subrequest.untyped())];
+        let subrequests = vec![(topic_partition, subrequest.untyped())];
         let respond = self
             .respond(|mut answers: CoordinatorAnswers| respond(answers.remove(0).map(Q::response)));
         Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })

@@ -54,13 +54,13 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) 
                 continue;
             }
             indexes.push(index);
-            let of = TopicPartition {
+            let topic_partition = TopicPartition {
                 topic: known.map_or(ringlog_wire::Uuid::ZERO, |topic| topic.name.id),
                 index,
             };
             lookups.push(OffsetLookup {
                 entry: lookups.len() as u32,
-                of,
+                topic_partition,
                 leader_epoch: partition.current_leader_epoch,
                 timestamp: partition.timestamp,
                 isolation,

@@ -142,7 +142,9 @@ impl<Q: PartitionOperation> Operations<Q> {
         placed: Result<(TopicPartition, Place), ErrorCode>,
         operation: Q,
     ) {
-        self.untyped.push(placed.map(|(of, place)| (of, place, operation.untyped())));
+        self.untyped.push(
+            placed.map(|(topic_partition, place)| (topic_partition, place, operation.untyped())),
+        );
     }
 }
 
@@ -152,7 +154,7 @@ pub struct OffsetLookup {
     /// The partition's position in the request.
     pub entry: u32,
     /// The partition.
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The client's current leader epoch, or -1 if it sent none.
     pub leader_epoch: i32,
     /// A time in milliseconds, or one of Kafka's special values below 0.

@@ -103,7 +103,7 @@ pub struct ShareRequest {
 #[derive(Debug)]
 pub struct ShareResult {
     /// The partition.
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The error of the fetch, or `ErrorCode::None`.
     pub error: ErrorCode,
     /// Why the acknowledgements have failed, if they have.
@@ -221,11 +221,18 @@ fn by_partition(
     let mut batches: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for topic in topics {
         for mut partition in topic.partitions {
-            let of = TopicPartition { topic: topic.topic_id, index: partition.partition_index };
-            batches.entry(of).or_default().append(&mut partition.acknowledgement_batches);
+            let topic_partition =
+                TopicPartition { topic: topic.topic_id, index: partition.partition_index };
+            batches
+                .entry(topic_partition)
+                .or_default()
+                .append(&mut partition.acknowledgement_batches);
         }
     }
-    batches.into_iter().map(|(of, batches)| (of, acknowledgements(&batches, may_renew))).collect()
+    batches
+        .into_iter()
+        .map(|(topic_partition, batches)| (topic_partition, acknowledgements(&batches, may_renew)))
+        .collect()
 }
 
 fn acknowledgements(
@@ -269,11 +276,11 @@ fn acknowledgements(
 pub fn shard_of(
     world: &World,
     guard: &Guard<'_>,
-    of: TopicPartition,
+    topic_partition: TopicPartition,
 ) -> Result<ShardId, ErrorCode> {
-    let topic = world.topics.with_id(of.topic).ok_or(ErrorCode::UnknownTopicId)?;
+    let topic = world.topics.with_id(topic_partition.topic).ok_or(ErrorCode::UnknownTopicId)?;
     guard.check(Operation::Read, Resource::topic(&topic.name.name))?;
-    match topic.place(of.index).ok_or(ErrorCode::UnknownTopicOrPartition)? {
+    match topic.place(topic_partition.index).ok_or(ErrorCode::UnknownTopicOrPartition)? {
         Place::OtherShard(shard) => Ok(shard),
         _ => Ok(world.shard),
     }
@@ -300,7 +307,8 @@ impl ShareResult {
 
     /// The partition's leader and its epoch, if an error says that the client's metadata is old.
     fn leader(&self, world: &World) -> Option<(i32, i32)> {
-        let hint = |code| world.leader_hint(self.of.topic, self.of.index, code);
+        let hint =
+            |code| world.leader_hint(self.topic_partition.topic, self.topic_partition.index, code);
         hint(self.error).or_else(|| hint(self.acknowledge_error().0))
     }
 }
@@ -310,7 +318,8 @@ impl ShareResult {
 pub fn reply(to: ReplyTo, world: &World, lock_ms: i32, results: &[ShareResult]) -> Reply<Slice> {
     let leaders: Vec<_> = results.iter().filter_map(|it| Some(it.leader(world)?.0)).collect();
     let endpoints = world.endpoints(&leaders, to.listener);
-    let topics: Vec<_> = results.chunk_by(|a, b| a.of.topic == b.of.topic).collect();
+    let topics: Vec<_> =
+        results.chunk_by(|a, b| a.topic_partition.topic == b.topic_partition.topic).collect();
     if *to.api != share_fetch::API {
         return to.answer(&acknowledged(world, lock_ms, &topics, endpoints));
     }
@@ -320,7 +329,7 @@ pub fn reply(to: ReplyTo, world: &World, lock_ms: i32, results: &[ShareResult]) 
     let start = header::begin_response(to.api, to.version, to.correlation_id, &mut out);
     let mut writer = ResponseWriter::new(to.version, 0, lock_ms, topics.len(), &mut out);
     for topic in topics {
-        writer.topic(topic[0].of.topic, topic.len());
+        writer.topic(topic[0].topic_partition.topic, topic.len());
         for result in topic {
             let acquired = result.acquired.iter().map(|it| AcquiredRecords {
                 first_offset: it.offsets.start,
@@ -329,7 +338,7 @@ pub fn reply(to: ReplyTo, world: &World, lock_ms: i32, results: &[ShareResult]) 
             });
             let (acknowledge_error_code, acknowledge_error_message) = result.acknowledge_error();
             let partition = PartitionResult {
-                index: result.of.index,
+                index: result.topic_partition.index,
                 error_code: result.error,
                 error_message: None,
                 acknowledge_error_code,
@@ -360,14 +369,14 @@ fn acknowledged(
         let (error_code, message) = result.acknowledge_error();
         let (leader_id, leader_epoch) = result.leader(world).unwrap_or((-1, -1));
         share_acknowledge::PartitionData {
-            partition_index: result.of.index,
+            partition_index: result.topic_partition.index,
             error_code,
             error_message: message.map(String::from),
             current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
         }
     };
     let responses = topics.iter().map(|topic| ShareAcknowledgeTopicResponse {
-        topic_id: topic[0].of.topic,
+        topic_id: topic[0].topic_partition.topic,
         partitions: topic.iter().map(partition).collect(),
     });
     ShareAcknowledgeResponse {

@@ -117,8 +117,9 @@ pub fn alter(
         };
         for topic in &mut responses {
             for partition in topic.partitions.iter_mut().filter(|it| it.error_code.is_none()) {
-                let of = TopicPartition { topic: topic.topic_id, index: partition.partition_index };
-                if let Some(result) = results.get(&of) {
+                let topic_partition =
+                    TopicPartition { topic: topic.topic_id, index: partition.partition_index };
+                if let Some(result) = results.get(&topic_partition) {
                     (partition.error_code, partition.error_message) =
                         code_and_message(result.clone());
                 }
@@ -194,12 +195,14 @@ fn deleted(
     id: Result<Uuid, ErrorCode>,
     results: &StateResults,
 ) -> DeleteShareGroupOffsetsResponseTopic {
-    let of = |topic| {
+    let results_for = |topic| {
         let partition = |index| TopicPartition { topic, index };
         results.range(partition(0)..=partition(i32::MAX)).map(|(_, result)| result)
     };
     let (topic_id, result) = match id {
-        Ok(id) if of(id).next().is_some() => (id, of(id).try_for_each(Clone::clone)),
+        Ok(id) if results_for(id).next().is_some() => {
+            (id, results_for(id).try_for_each(Clone::clone))
+        }
         Ok(_) => {
             let message = Some("There is no offset information to delete.".to_owned());
             (Uuid::ZERO, Err(StateError { code: ErrorCode::UnknownTopicOrPartition, message }))

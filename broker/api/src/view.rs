@@ -89,8 +89,12 @@ impl<'a> View<'a> {
     ///
     /// # Errors
     /// As [`Guard::check`].
-    pub fn open(&self, operation: Operation, of: Resource<'_>) -> Result<&'a World, ErrorCode> {
-        self.guard.check(operation, of).map(|()| self.world)
+    pub fn open(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<&'a World, ErrorCode> {
+        self.guard.check(operation, resource).map(|()| self.world)
     }
 
     /// The delegation tokens that the client, whose principal is `who`, may see with their secrets.
@@ -204,7 +208,9 @@ impl<'a> View<'a> {
             let indexes = 0..topic.places.len() as i32;
             indexes.map(|index| TopicPartition { topic: topic.name.id, index })
         });
-        partitions.filter(|of| self.world.role(*of) == Role::Leader).collect()
+        partitions
+            .filter(|topic_partition| self.world.role(*topic_partition) == Role::Leader)
+            .collect()
     }
 
     /// Makes a function of the world from a function of this client's view, for a response that is

@@ -59,8 +59,8 @@ impl World {
     }
 
     /// Where a partition is; `None` if there is no such partition.
-    pub fn place(&self, of: TopicPartition) -> Option<Place> {
-        self.topics.with_id(of.topic)?.place(of.index)
+    pub fn place(&self, topic_partition: TopicPartition) -> Option<Place> {
+        self.topics.with_id(topic_partition.topic)?.place(topic_partition.index)
     }
 
     /// The partition of the coordinators' topic that this id or share partition belongs to.
@@ -86,9 +86,9 @@ impl World {
     }
 
     /// Updates the location of a partition.
-    pub fn set_place(&mut self, of: TopicPartition, place: Place) {
-        if let Some(topic) = self.topics.with_id_mut(of.topic)
-            && let Ok(index) = usize::try_from(of.index)
+    pub fn set_place(&mut self, topic_partition: TopicPartition, place: Place) {
+        if let Some(topic) = self.topics.with_id_mut(topic_partition.topic)
+            && let Ok(index) = usize::try_from(topic_partition.index)
             && let Some(entry) = topic.places.get_mut(index)
         {
             *entry = place;
@@ -172,8 +172,8 @@ impl World {
     }
 
     /// The leader of a partition, if that is another broker of the cluster.
-    pub fn remote_leader(&self, of: TopicPartition) -> Option<i32> {
-        let leader = self.image.partition(of.topic, of.index)?.leader;
+    pub fn remote_leader(&self, topic_partition: TopicPartition) -> Option<i32> {
+        let leader = self.image.partition(topic_partition.topic, topic_partition.index)?.leader;
         (leader >= 0 && leader != self.config.node_id).then_some(leader)
     }
 
@@ -193,8 +193,8 @@ impl World {
     }
 
     /// This node's role for a partition, whichever shard has it.
-    pub fn role(&self, of: TopicPartition) -> Role {
-        let metadata = self.image.partition(of.topic, of.index);
+    pub fn role(&self, topic_partition: TopicPartition) -> Role {
+        let metadata = self.image.partition(topic_partition.topic, topic_partition.index);
         metadata.map_or(Role::NoReplica, |metadata| Role::of(self.config.node_id, metadata))
     }
 

@@ -180,15 +180,15 @@ impl LogDirs {
     }
 
     /// The directory of a replica, if it has one.
-    pub fn dir_of(&self, of: TopicPartition) -> Option<DirIndex> {
-        self.homes().get(of).map(|home| home.dir)
+    pub fn dir_of(&self, topic_partition: TopicPartition) -> Option<DirIndex> {
+        self.homes().get(topic_partition).map(|home| home.dir)
     }
 
     /// Gives a new replica of `shard` a directory, if one takes logs now. A cordoned or full
     /// directory is chosen only if there is no other.
     pub fn choose(
         &self,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         shard: ShardId,
         sources: ConfigSources<'_>,
     ) -> Option<DirIndex> {
@@ -197,8 +197,8 @@ impl LogDirs {
         let usable: Vec<_> = usable.map(|(at, dir)| (drawbacks(dir), at)).collect();
         let fewest = usable.iter().min()?.0;
         let best: Vec<_> = usable.iter().filter(|it| it.0 == fewest).map(|it| it.1).collect();
-        let topic = sources.image.topic(of.topic).map_or("", |it| &it.name);
-        self.homes().choose(of, topic, shard, &best)
+        let topic = sources.image.topic(topic_partition.topic).map_or("", |it| &it.name);
+        self.homes().choose(topic_partition, topic, shard, &best)
     }
 
     /// The state of each directory, for `/metrics`, `/health` and the console.

@@ -168,7 +168,7 @@ impl DiskSpace {
 #[derive(Debug)]
 pub struct Preallocation {
     /// The log that preallocates.
-    pub slot: LogKey,
+    pub log_key: LogKey,
     /// The log's id of the operation.
     pub id: u64,
     /// The size of the preallocation.

@@ -33,7 +33,7 @@ pub struct Mailbox {
     /// The topic's name.
     pub name: String,
     /// The partition.
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The topic's `max.message.bytes`.
     pub batch_bytes_max: usize,
     /// Whether the letters have the keys and values of their records.
@@ -68,7 +68,7 @@ pub fn route(sources: ConfigSources<'_>, group_id: &str, index: i32) -> Route {
     let index = index % topic.partitions.len().max(1) as i32;
     Route::To(Mailbox {
         name: name.into(),
-        of: TopicPartition { topic: topic.id, index },
+        topic_partition: TopicPartition { topic: topic.id, index },
         batch_bytes_max: TopicRules::of(sources, name).message_bytes_max,
         wants_copies,
     })

@@ -117,10 +117,10 @@ pub struct Offline {
 
 impl Offline {
     /// Records why a partition is offline, or with `None` that it no longer is.
-    pub fn set(&self, of: TopicPartition, cause: Option<Cause>) {
+    pub fn set(&self, topic_partition: TopicPartition, cause: Option<Cause>) {
         match cause {
-            Some(cause) => self.lock().insert(of, cause),
-            None => self.lock().remove(&of),
+            Some(cause) => self.lock().insert(topic_partition, cause),
+            None => self.lock().remove(&topic_partition),
         };
     }
 

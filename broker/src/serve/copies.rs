@@ -88,18 +88,23 @@ pub(super) fn settle(
     for (target, dir) in dirs.iter().enumerate() {
         for (future, topic, index) in std::mem::take(&mut listings[target].found.futures) {
             let names = MoveNames::of_future(&future).expect("it has such a name");
-            let of = image.topic_named(&topic).map(|it| TopicPartition { topic: it.id, index });
-            let own = of.filter(|of| recorded_dir(image, *of, node_id).is_some());
+            let topic_partition =
+                image.topic_named(&topic).map(|it| TopicPartition { topic: it.id, index });
+            let own = topic_partition
+                .filter(|topic_partition| recorded_dir(image, *topic_partition, node_id).is_some());
             let id = listings[target].ids.remove(&future);
             let has_log = listings.iter().any(|it| it.has_log(&names.live));
             if has_log || dir.data.list(&future).with_context(|| future.clone())?.is_empty() {
                 let given_up = names.given_up(random_uuid());
                 rename(dir, &future, &given_up)?;
                 listings[target].found.deleted.push(given_up);
-                settled
-                    .resumed
-                    .extend(own.filter(|_| has_log).map(|of| (of, DirIndex::at(target))));
-            } else if own.is_some_and(|of| id.is_none_or(|id| id == of.topic)) {
+                settled.resumed.extend(
+                    own.filter(|_| has_log)
+                        .map(|topic_partition| (topic_partition, DirIndex::at(target))),
+                );
+            } else if own
+                .is_some_and(|topic_partition| id.is_none_or(|id| id == topic_partition.topic))
+            {
                 let what = "a replica stays offline, because only a copy of it was found, which \
                             may be incomplete. To use the copy, give it the replica's name and \
                             restart";
@@ -142,8 +147,12 @@ fn complete_decided(
 }
 
 /// The directory in which the metadata has this broker's replica, if it has one.
-pub(super) fn recorded_dir(image: &Image, of: TopicPartition, node_id: i32) -> Option<Uuid> {
-    let partition = image.partition(of.topic, of.index)?;
+pub(super) fn recorded_dir(
+    image: &Image,
+    topic_partition: TopicPartition,
+    node_id: i32,
+) -> Option<Uuid> {
+    let partition = image.partition(topic_partition.topic, topic_partition.index)?;
     partition.replicas.iter().position(|id| *id == node_id).map(|at| partition.directories[at])
 }
 
@@ -166,16 +175,22 @@ pub(super) fn set_duplicates_aside(
     for (at, Listing { found, ids }) in listings.iter().enumerate().filter(|_| dirs.len() > 1) {
         for (name, topic, index) in &found.partitions {
             let Some(&id) = ids.get(name) else { continue };
-            let of = TopicPartition { topic: id, index: *index };
-            if let Some(recorded) = recorded_dir(image, of, config.node_id) {
-                logs.entry((name.clone(), topic.clone(), of, recorded)).or_default().push(at);
+            let topic_partition = TopicPartition { topic: id, index: *index };
+            if let Some(recorded) = recorded_dir(image, topic_partition, config.node_id) {
+                logs.entry((name.clone(), topic.clone(), topic_partition, recorded))
+                    .or_default()
+                    .push(at);
             }
         }
     }
-    for ((name, topic, of, recorded), places) in logs.into_iter().filter(|it| it.1.len() > 1) {
+    for ((name, topic, topic_partition, recorded), places) in
+        logs.into_iter().filter(|it| it.1.len() > 1)
+    {
         let (named, others): (Vec<_>, Vec<_>) =
             places.iter().map(|at| &dirs[*at]).partition(|dir| dir.id == recorded);
-        let partition = image.partition(of.topic, of.index).expect("it has a replica here");
+        let partition = image
+            .partition(topic_partition.topic, topic_partition.index)
+            .expect("it has a replica here");
         let is_elsewhere = partition.isr.iter().any(|id| *id != config.node_id);
         let may_trust = config.controller.is_none() && is_elsewhere;
         let is_clear = match named.first() {
@@ -193,8 +208,12 @@ pub(super) fn set_duplicates_aside(
         for at in places.into_iter().filter(|at| dirs[*at].id != recorded) {
             let what = "the metadata has this replica in another directory: renaming it to *-stray";
             tracing::warn!(partition = name, dir = dirs[at].path, "{what}");
-            journals::forget(&dirs[at], of)?;
-            rename(&dirs[at], &name, &datadir::stray_dir(&topic, of.index, random_uuid()))?;
+            journals::forget(&dirs[at], topic_partition)?;
+            rename(
+                &dirs[at],
+                &name,
+                &datadir::stray_dir(&topic, topic_partition.index, random_uuid()),
+            )?;
             listings[at].found.partitions.retain(|(other, ..)| *other != name);
         }
     }
@@ -223,8 +242,10 @@ pub(super) fn check_absent(
 ) -> anyhow::Result<()> {
     for (dir, Listing { found, ids }) in dirs.iter().zip(listings) {
         for (name, _, index) in &found.partitions {
-            let of = ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
-            let recorded = of.and_then(|of| recorded_dir(image, of, node_id));
+            let topic_partition =
+                ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
+            let recorded = topic_partition
+                .and_then(|topic_partition| recorded_dir(image, topic_partition, node_id));
             if let Some(Listed { id, path }) = missing.iter().find(|it| Some(it.id) == recorded) {
                 bail!(
                     "{name} is in {}, but the metadata has it in {path}, which is absent and may \
@@ -249,11 +270,12 @@ pub(super) fn keep_replaced_logs(
         for name in listings[at].found.deleted.clone() {
             let live = name.rsplit_once('.').map_or("", |(live, _)| live);
             let replica = live.rsplit_once('-').and_then(|(topic, index)| {
-                let of = TopicPartition {
+                let topic_partition = TopicPartition {
                     topic: image.topic_named(topic)?.id,
                     index: index.parse().ok()?,
                 };
-                recorded_dir(image, of, node_id).map(|_| (topic, of.index))
+                recorded_dir(image, topic_partition, node_id)
+                    .map(|_| (topic, topic_partition.index))
             });
             let Some((topic, index)) = replica else { continue };
             if !listings.iter().any(|it| it.has_log(live)) {

@@ -149,7 +149,7 @@ impl Replayed {
     /// Takes the result for one log, and returns the bytes that were written.
     fn note(
         &mut self,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         entries: &[Entry<'_>],
         kind: Kind,
         partition: &str,
@@ -157,7 +157,9 @@ impl Replayed {
     ) -> u64 {
         let Restored { bytes, missing } = result.unwrap_or_else(|error| {
             tracing::error!(partition, %error, "the journal cannot be replayed");
-            let leftover = Arc::get_mut(self.stranded.entry((of.topic, of.index)).or_default());
+            let leftover = Arc::get_mut(
+                self.stranded.entry((topic_partition.topic, topic_partition.index)).or_default(),
+            );
             leftover.expect("it is not shared yet").extend(entries);
             Restored::default()
         });
@@ -209,8 +211,8 @@ fn restore(
             (log, dir, journal::restore(disk, dir.as_ref(), *flushed, logs[&log].clone()))
         });
         let written = restored.into_iter().map(|((topic, index), dir, result)| {
-            let of = TopicPartition { topic, index };
-            replayed.note(of, &logs[&(topic, index)], name.kind, dir, result)
+            let topic_partition = TopicPartition { topic, index };
+            replayed.note(topic_partition, &logs[&(topic, index)], name.kind, dir, result)
         });
         if let bytes @ 1.. = written.sum::<u64>() {
             tracing::info!(journal, bytes, "replayed a journal");
@@ -244,11 +246,12 @@ pub(super) fn complete_duplicates(
 }
 
 /// Makes the entries of a log in `dir` void, after [`complete_duplicates`] has written them.
-pub(super) fn forget(dir: &LogDir, of: TopicPartition) -> anyhow::Result<()> {
+pub(super) fn forget(dir: &LogDir, topic_partition: TopicPartition) -> anyhow::Result<()> {
     if find(&dir.data)?.journals.is_empty() {
         return Ok(());
     }
-    let written = Fence::last(of.topic, of.index).write(&mut dir.blocking(), None);
+    let written =
+        Fence::last(topic_partition.topic, topic_partition.index).write(&mut dir.blocking(), None);
     written.with_context(|| format!("{}/{DIR} cannot be written", dir.path))
 }
 

@@ -129,9 +129,10 @@ pub(super) fn open(
     let recovered = dirs.open.iter().zip(roots).zip(listings).map(recover);
     let mut recovered = recovered.collect::<Result<Vec<_>, _>>()?;
 
-    let shard_of = |of: TopicPartition| {
-        let topic = image.topic(of.topic).expect("only the logs of the image are opened");
-        placement.place(topic, &[], |_| false)[of.index as usize]
+    let shard_of = |topic_partition: TopicPartition| {
+        let topic =
+            image.topic(topic_partition.topic).expect("only the logs of the image are opened");
+        placement.place(topic, &[], |_| false)[topic_partition.index as usize]
     };
     let may_create = |live: &LivePartition| !has_absent && !settled.unproven.contains(&live.dir);
     let homeless = give_homes(config, &dirs, &mut recovered, image, shard_of, may_create);
@@ -151,12 +152,12 @@ pub(super) fn open(
         ends.extend(write_recovery_points(&dir.data, &it.root, image, here).map_err(in_dir(dir))?);
         dir.space.measure(false);
     }
-    for (of, dir) in settled.resumed {
-        dirs.homes().request(of, dir);
+    for (topic_partition, dir) in settled.resumed {
+        dirs.homes().request(topic_partition, dir);
     }
     let mut logs: Vec<Vec<_>> = (0..config.shards).map(|_| Vec::new()).collect();
     for log in opened.into_iter().chain(homeless) {
-        logs[shard_of(log.of)].push(log);
+        logs[shard_of(log.topic_partition)].push(log);
     }
     Ok(Opened { dirs, logs, ends, is_intact })
 }
@@ -296,19 +297,21 @@ fn give_homes(
     may_create: impl Fn(&LivePartition) -> bool,
 ) -> Vec<OpenedLog> {
     for (dir, it) in DirIndex::enumerate(recovered.iter()) {
-        for of in it.live.iter().filter(|live| live.exists).map(partition_of) {
-            dirs.homes().insert(of, dir, shard_of(of));
+        for topic_partition in it.live.iter().filter(|live| live.exists).map(partition_of) {
+            dirs.homes().insert(topic_partition, dir, shard_of(topic_partition));
         }
     }
     let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
     let mut created = BTreeSet::new();
     let mut homeless = Vec::new();
     for live in recovered[0].live.iter().filter(|it| dirs.dir_of(partition_of(it)).is_none()) {
-        let of = partition_of(live);
-        if may_create(live) && dirs.choose(of, shard_of(of), sources).is_some() {
-            created.insert(of);
+        let topic_partition = partition_of(live);
+        if may_create(live)
+            && dirs.choose(topic_partition, shard_of(topic_partition), sources).is_some()
+        {
+            created.insert(topic_partition);
             // A broker with several directories reports a replica only after it has created it.
-            let recorded = copies::recorded_dir(image, of, config.node_id);
+            let recorded = copies::recorded_dir(image, topic_partition, config.node_id);
             let has_existed =
                 dirs.are_several() && recorded.is_some_and(|it| !ids::is_reserved(&it));
             if has_existed || !config.lost_dirs.is_empty() {
@@ -318,7 +321,7 @@ fn give_homes(
             }
         } else {
             homeless.push(OpenedLog {
-                of,
+                topic_partition,
                 dir: None,
                 hint: RecoveryHint::default(),
                 opened: None,
@@ -404,20 +407,21 @@ fn has_all_records(log: &OpenedLog, image: &Image) -> bool {
 /// damaged batch header, or the metadata was restored from a backup.
 fn epochs_ahead(log: &OpenedLog, image: &Image) -> Option<i32> {
     let (opened, _) = log.opened.as_ref()?.as_ref().ok()?;
-    let known = image.partition(log.of.topic, log.of.index)?.leader_epoch;
+    let known = image.partition(log.topic_partition.topic, log.topic_partition.index)?.leader_epoch;
     Some(opened.epochs().latest()?.epoch.saturating_sub(known)).filter(|ahead| *ahead > 0)
 }
 
 fn report_epochs_ahead(logs: &[OpenedLog], image: &Image) {
-    let ahead =
-        Vec::from_iter(logs.iter().filter_map(|it| Some((epochs_ahead(it, image)?, it.of))));
-    if let Some((epochs, of)) = ahead.iter().max()
-        && let Some(topic) = image.topic(of.topic)
+    let ahead = Vec::from_iter(
+        logs.iter().filter_map(|it| Some((epochs_ahead(it, image)?, it.topic_partition))),
+    );
+    if let Some((epochs, topic_partition)) = ahead.iter().max()
+        && let Some(topic) = image.topic(topic_partition.topic)
     {
         let what = "logs are ahead of the metadata's leader epochs, so the metadata may be an \
                     older copy. As leaders, they take no writes until elections or restarts have \
                     raised those epochs. /health shows whether that is still the case";
-        let furthest = format!("{}-{}", topic.name, of.index);
+        let furthest = format!("{}-{}", topic.name, topic_partition.index);
         tracing::error!(count = ahead.len(), furthest, epochs, "{what}");
     }
 }
@@ -459,21 +463,21 @@ fn write_recovery_points<'a>(
     logs: impl Iterator<Item = &'a OpenedLog>,
 ) -> anyhow::Result<Vec<(TopicPartition, PartitionEnd)>> {
     let end = |opened: &OpenedLog| {
-        let topic = &image.topic(opened.of.topic)?.name;
+        let topic = &image.topic(opened.topic_partition.topic)?.name;
         let Some(Ok((log, _))) = &opened.opened else {
-            let end = PartitionEnd::unopened(topic, opened.of.index, opened.hint);
-            return Some((opened.of, end));
+            let end = PartitionEnd::unopened(topic, opened.topic_partition.index, opened.hint);
+            return Some((opened.topic_partition, end));
         };
         let end = PartitionEnd {
             topic: topic.to_string(),
-            partition: opened.of.index,
+            partition: opened.topic_partition.index,
             high_watermark: opened.hint.high_watermark.min(log.end_offset()),
             flushed: log.recovery_point(),
             log_start: log.log_start_offset(),
             implied_start: log.implied_start_offset(),
             cleaner_offset: log.cleaner_offset(),
         };
-        Some((opened.of, end))
+        Some((opened.topic_partition, end))
     };
     let ends: Vec<_> = logs.filter_map(end).collect();
     let is_blank = root.recovery_points.offsets.is_empty() && root.log_starts.offsets.is_empty();
@@ -513,7 +517,7 @@ fn open_log(
     let has_copies =
         live.exists && image.partition(id, live.partition).is_some_and(|it| it.replicas.len() > 1);
     let open = || open_at_start(disk, &live.dir, log_config, hint, id, look_back, has_copies);
-    let of = TopicPartition { topic: id, index: live.partition };
+    let topic_partition = TopicPartition { topic: id, index: live.partition };
     let leftover = replayed.stranded.get(&(id, live.partition)).cloned();
     let opened = match leftover {
         Some(_) => Some(Err(OpenError::Stranded)),
@@ -521,7 +525,7 @@ fn open_log(
     };
     let is_suspect = replayed.is_damaged;
     OpenedLog {
-        of,
+        topic_partition,
         dir: Some(dir),
         hint,
         opened,

@@ -85,7 +85,12 @@ fn plain_users_can_come_from_kafkas_static_jaas_file() {
     let own = format!("{shared} in.KafkaServer {{ {PLAIN} user_c=\"3\"; }};");
     assert_eq!(users(&own).as_deref(), Ok("c"));
     assert!(
-        users("KafkaServer { a.Krb5LoginModule required; };").unwrap_err().to_string().contains("Kerberos")
+        users("KafkaServer { a.Krb5LoginModule required; };")
+            .unwrap_err()
+            .to_string()
+            .contains("Kerberos")
     );
-    assert!(users("KafkaServer { a.B required;").unwrap_err().to_string().contains("expected sections"));
+    assert!(
+        users("KafkaServer { a.B required;").unwrap_err().to_string().contains("expected sections")
+    );
 }

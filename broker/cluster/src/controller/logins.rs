@@ -55,7 +55,7 @@ struct DelayedReply {
 /// The logins of the controller listener.
 pub struct Logins {
     settings: Option<Arc<LoginSettings>>,
-    of: FxHashMap<ConnId, (Login, IpAddr)>,
+    by_connection: FxHashMap<ConnId, (Login, IpAddr)>,
     /// The last replies to failed logins, ascending by the time at which they are due.
     delayed: VecDeque<DelayedReply>,
     security: SecurityImage,
@@ -77,7 +77,7 @@ impl Logins {
     pub fn new(config: &Config, initial: &[MetadataRecord], status: Arc<SharedStatus>) -> Logins {
         Logins {
             settings: config.logins.of_controller.clone(),
-            of: FxHashMap::default(),
+            by_connection: FxHashMap::default(),
             delayed: VecDeque::new(),
             security: SecurityImage::of_users(initial),
             cluster_id: random_uuid().to_string().into(),
@@ -116,19 +116,19 @@ impl Logins {
 
     /// The SCRAM users of this node, and of the connections for which `is_node` holds.
     pub fn node_users(&self, is_node: impl Fn(ConnId) -> bool) -> NodeUsers {
-        let of_nodes = self.of.iter().filter(|(conn, _)| is_node(**conn));
+        let of_nodes = self.by_connection.iter().filter(|(conn, _)| is_node(**conn));
         let others = of_nodes.filter_map(|(_, (login, _))| login.scram_user());
         NodeUsers { own: self.own_users.clone(), others: others.map(str::to_string).collect() }
     }
 
     /// Demands a login of a new connection if the listener has SASL.
     pub fn accepted(&mut self, conn: ConnId, peer: IpAddr) {
-        self.of.extend(self.settings.clone().map(|it| (conn, (Login::new(it), peer))));
+        self.by_connection.extend(self.settings.clone().map(|it| (conn, (Login::new(it), peer))));
     }
 
     /// Drops the login of a connection that has ended, or that needs none.
     pub fn forget(&mut self, conn: ConnId) {
-        self.of.remove(&conn);
+        self.by_connection.remove(&conn);
         if let Some(early) = &mut self.early {
             early.remove(&conn);
         }
@@ -136,7 +136,7 @@ impl Logins {
 
     /// The size limit of the connection's next frame in bytes, while it has yet to log in.
     pub fn frame_bytes_max(&self, conn: ConnId) -> Option<usize> {
-        self.of.get(&conn)?.0.frame_bytes_max().map(|bytes| bytes as usize)
+        self.by_connection.get(&conn)?.0.frame_bytes_max().map(|bytes| bytes as usize)
     }
 
     /// Decides about a frame, which is without its size.
@@ -147,7 +147,9 @@ impl Logins {
         frame: &[u8],
         lines: &mut LogLimiter,
     ) -> Guarded {
-        let Some((login, peer)) = self.of.get_mut(&conn) else { return Guarded::Admitted };
+        let Some((login, peer)) = self.by_connection.get_mut(&conn) else {
+            return Guarded::Admitted;
+        };
         let now_ms = core.steady_ms();
         if login.admits(now_ms, frame) {
             login.served(frame);
@@ -190,7 +192,7 @@ impl Logins {
             core.send(conn, &reply);
             core.close(conn);
         }
-        for (conn, (login, peer)) in &mut self.of {
+        for (conn, (login, peer)) in &mut self.by_connection {
             if let Some(event) = login.check_time(core.steady_ms()) {
                 record_login(&event, &login.settings().listener, *peer, &self.status, lines);
                 core.abort(*conn);

@@ -352,7 +352,9 @@ impl MembershipThread {
         let offline = shards.offline.all();
         if is_tick && shards.on_ready.is_none() && !shards.are_stopping {
             let full = offline.iter().filter(|(_, cause)| **cause == Cause::DiskFull);
-            let full = full.filter_map(|(of, _)| shards.dirs.dir_of(*of)).collect();
+            let full = full
+                .filter_map(|(topic_partition, _)| shards.dirs.dir_of(*topic_partition))
+                .collect();
             watchdog.tick(core, &shards.dirs, image, &full);
             shards.offline.set_fitness(watchdog.fitness());
             start.status.lock().fitness = watchdog.fitness();
@@ -371,11 +373,11 @@ impl MembershipThread {
             && (fitness == Fitness::Failed
                 || !partitions.any(|it| it.isr.contains(&start.node_id)));
         self.directories.set_fitness(core.steady_ms(), image, watchdog.of_dirs(), fit_brokers);
-        for of in offline.keys() {
-            self.directories.watch(*of);
+        for topic_partition in offline.keys() {
+            self.directories.watch(*topic_partition);
         }
-        let is_offline = |of| offline.contains_key(&of);
-        let dir_of = |of| shards.dirs.dir_of(of);
+        let is_offline = |topic_partition| offline.contains_key(&topic_partition);
+        let dir_of = |topic_partition| shards.dirs.dir_of(topic_partition);
         self.requests.directories =
             self.directories.missing(core.steady_ms(), sources, is_offline, dir_of);
     }
@@ -559,9 +561,11 @@ impl Service for MembershipThread {
             (MembershipMessage::ProbeFailed(dir, error), Some(shards)) => {
                 self.watchdog.probe_failed(&shards.dirs, dir, &error)
             }
-            (MembershipMessage::Moved(of), _) => self.directories.watch(of),
-            (MembershipMessage::ChangeIsr(of, change), _) => {
-                self.requests.isr_changes.propose(of, change)
+            (MembershipMessage::Moved(topic_partition), _) => {
+                self.directories.watch(topic_partition)
+            }
+            (MembershipMessage::ChangeIsr(topic_partition, change), _) => {
+                self.requests.isr_changes.propose(topic_partition, change)
             }
             (MembershipMessage::LogEnd(end), _) => self.membership.note_log_end(end),
             (MembershipMessage::Usage { shard, partitions }, _) => self.measured(shard, partitions),

@@ -61,9 +61,12 @@ impl Leaders {
         for topic in response.topics {
             let Some(id) = image.topic_named(&topic.name).map(|it| it.id) else { continue };
             for partition in topic.partitions {
-                let of = TopicPartition { topic: id, index: partition.partition_index };
+                let topic_partition =
+                    TopicPartition { topic: id, index: partition.partition_index };
                 match partition.error_code {
-                    ErrorCode::None if partition.offset >= 0 => ends.push((of, partition.offset)),
+                    ErrorCode::None if partition.offset >= 0 => {
+                        ends.push((topic_partition, partition.offset))
+                    }
                     ErrorCode::TopicAuthorizationFailed => {
                         self.warn(broker, "this node's principal needs Describe on all topics");
                     }
@@ -109,8 +112,8 @@ impl Leaders {
 
 /// The request that a consumer would send for the ends of these sorted partitions.
 fn request(image: &Image, partitions: &[TopicPartition]) -> ListOffsetsRequest {
-    let partition = |of: &TopicPartition| ListOffsetsPartition {
-        partition_index: of.index,
+    let partition = |topic_partition: &TopicPartition| ListOffsetsPartition {
+        partition_index: topic_partition.index,
         timestamp: list_offsets::LATEST,
         ..Default::default()
     };

@@ -150,9 +150,10 @@ impl Collector {
         let unknown = self.shares.fill_in(remote, &image, &mut groups);
         let wanted = partitions_of(&groups);
         let found = self.find_ends(remote, &image, &placement, &wanted)?;
-        let unanswered = wanted.iter().filter(|of| !found.contains_key(*of)).count();
+        let unanswered =
+            wanted.iter().filter(|topic_partition| !found.contains_key(*topic_partition)).count();
         self.ends.extend(found);
-        self.ends.retain(|of, _| wanted.contains(of));
+        self.ends.retain(|topic_partition, _| wanted.contains(topic_partition));
         Some(groups::page(&groups, &self.ends, unanswered + unknown, self.series_max))
     }
 
@@ -166,13 +167,20 @@ impl Collector {
     ) -> Option<EndOffsets> {
         let mut by_shard: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
         let mut by_broker: BTreeMap<i32, Vec<_>> = BTreeMap::new();
-        for &of in wanted {
-            match image.partition(of.topic, of.index).map(|partition| partition.leader) {
+        for &topic_partition in wanted {
+            match image
+                .partition(topic_partition.topic, topic_partition.index)
+                .map(|partition| partition.leader)
+            {
                 Some(leader) if leader == self.node_id => {
-                    let Some(shard) = placement.shard_of(of.topic, of.index) else { continue };
-                    by_shard.entry(shard).or_default().push(of);
+                    let Some(shard) =
+                        placement.shard_of(topic_partition.topic, topic_partition.index)
+                    else {
+                        continue;
+                    };
+                    by_shard.entry(shard).or_default().push(topic_partition);
                 }
-                Some(leader) => by_broker.entry(leader).or_default().push(of),
+                Some(leader) => by_broker.entry(leader).or_default().push(topic_partition),
                 None => {}
             }
         }

@@ -83,10 +83,10 @@ fn obstacle_to(task: Task, image: &Image) -> Option<Obstacle> {
     if let Some(absent) = image.brokers.values().find(|it| needs_all && !it.is_active()) {
         return Some(Obstacle::Absent(absent.id));
     }
-    all_partitions(image).find_map(|(of, it)| {
-        let name = || &image.topics[&of.topic].name;
+    all_partitions(image).find_map(|(topic_partition, it)| {
+        let name = || &image.topics[&topic_partition.topic].name;
         if it.leader == NO_LEADER && task.demands_copy(name(), &it.replicas) {
-            return Some(Obstacle::NoLeader(format!("{}-{}", name(), of.index)));
+            return Some(Obstacle::NoLeader(format!("{}-{}", name(), topic_partition.index)));
         }
         is_moving(it).then_some(Obstacle::Moves)
     })
@@ -110,13 +110,13 @@ impl Moving {
         let mut moving = Moving::default();
         let mut sent = BTreeMap::new();
         let mut received = BTreeMap::new();
-        for (of, it) in all_partitions(image).filter(|(_, it)| is_moving(it)) {
+        for (topic_partition, it) in all_partitions(image).filter(|(_, it)| is_moving(it)) {
             moving.partitions += 1;
-            let original = balancer.usage(of, &it.replicas);
+            let original = balancer.usage(topic_partition, &it.replicas);
             let behind = || it.replicas.iter().filter(|id| !it.isr.contains(id));
             moving.awaited.extend(behind().filter(|id| !it.removing.contains(id)));
             for id in behind().filter(|id| it.adding.contains(id)) {
-                let copied = balancer.usage(of, &[*id]).bytes;
+                let copied = balancer.usage(topic_partition, &[*id]).bytes;
                 add(&mut moving.bytes_copied, copied);
                 add(&mut moving.bytes_left, original.bytes - copied);
                 add(sent.entry(it.leader).or_default(), original.bytes_per_second);
@@ -336,9 +336,9 @@ impl Controller {
             0
         };
         let partitions = topic.partitions.iter().map(|(&index, it)| {
-            let of = TopicPartition { topic: topic.id, index };
+            let topic_partition = TopicPartition { topic: topic.id, index };
             let PartitionUsage { bytes, bytes_per_second, .. } =
-                self.sessions.balancer.usage(of, &it.replicas);
+                self.sessions.balancer.usage(topic_partition, &it.replicas);
             let is_fixed = it.leader == NO_LEADER || it.replicas.len() < replicas_min;
             let replicas = it.replicas.clone();
             plan::Partition { index, replicas, bytes, bytes_per_second, is_fixed }

@@ -152,9 +152,11 @@ impl Balancer {
     }
 
     /// The highest figures that these brokers have reported for a partition, or 0.
-    pub fn usage(&self, of: TopicPartition, brokers: &[i32]) -> PartitionUsage {
+    pub fn usage(&self, topic_partition: TopicPartition, brokers: &[i32]) -> PartitionUsage {
         let mut usage = PartitionUsage::default();
-        for it in brokers.iter().filter_map(|id| self.reports.get(id)?.partitions.get(&of)) {
+        for it in
+            brokers.iter().filter_map(|id| self.reports.get(id)?.partitions.get(&topic_partition))
+        {
             usage.bytes = usage.bytes.max(it.bytes);
             usage.bytes_per_second = usage.bytes_per_second.max(it.bytes_per_second);
         }

@@ -112,12 +112,14 @@ impl Controller {
     /// replicas with every committed record. Kafka's metadata keeps only the last leader.
     pub(super) fn note_last_pairs(&mut self, id: i32) {
         let mut pairs = std::mem::take(&mut self.sessions.last_pairs);
-        pairs.retain(|of, _| self.image().topic(of.topic).is_some());
+        pairs.retain(|topic_partition, _| self.image().topic(topic_partition.topic).is_some());
         for topic in self.image().topics.values() {
             for (&index, it) in &topic.partitions {
                 let pair = <[i32; 2]>::try_from([&it.isr[..], &it.elr[..]].concat()).ok();
-                let of = TopicPartition { topic: topic.id, index };
-                pairs.extend(pair.filter(|pair| pair.contains(&id)).map(|pair| (of, pair)));
+                let topic_partition = TopicPartition { topic: topic.id, index };
+                pairs.extend(
+                    pair.filter(|pair| pair.contains(&id)).map(|pair| (topic_partition, pair)),
+                );
             }
         }
         self.sessions.last_pairs = pairs;
@@ -145,10 +147,14 @@ impl Controller {
 
         let mut records = Vec::new();
         let mut replaced = 0;
-        for &of in self.sessions.log_ends[&id].ends.keys() {
-            let Some((chosen, is_last_leader)) = self.choose(now_ms, of) else { continue };
-            let topic = self.image().topic(of.topic).expect("a choice needs a partition");
-            let mut change = PartitionChange::new(self.config_sources(), topic, of.index);
+        for &topic_partition in self.sessions.log_ends[&id].ends.keys() {
+            let Some((chosen, is_last_leader)) = self.choose(now_ms, topic_partition) else {
+                continue;
+            };
+            let topic =
+                self.image().topic(topic_partition.topic).expect("a choice needs a partition");
+            let mut change =
+                PartitionChange::new(self.config_sources(), topic, topic_partition.index);
             change.best_log = Some(chosen);
             records.extend(change.finish());
             replaced += usize::from(!is_last_leader);
@@ -168,12 +174,15 @@ impl Controller {
     }
 
     /// The replica to elect now, if any, and whether it is the last leader.
-    fn choose(&self, now_ms: i64, of: TopicPartition) -> Option<(i32, bool)> {
+    fn choose(&self, now_ms: i64, topic_partition: TopicPartition) -> Option<(i32, bool)> {
         let image = self.image();
-        let partition = image.partition(of.topic, of.index)?;
+        let partition = image.partition(topic_partition.topic, topic_partition.index)?;
         let end_of = |id: i32| {
             let report = self.sessions.log_ends.get(&id)?;
-            let end = report.ends.get(&of).filter(|it| it.leader_epoch == partition.leader_epoch);
+            let end = report
+                .ends
+                .get(&topic_partition)
+                .filter(|it| it.leader_epoch == partition.leader_epoch);
             end.filter(|_| {
                 is_usable(image, partition, id) && image.brokers[&id].epoch == report.broker_epoch
             })
@@ -181,7 +190,8 @@ impl Controller {
         let last = leader_to_compare(image, partition)?;
         let own = end_of(last)?;
         let has_waited = now_ms - self.sessions.log_ends[&last].since_ms >= WAIT_MS;
-        let pair = self.sessions.last_pairs.get(&of).filter(|pair| pair.contains(&last));
+        let pair =
+            self.sessions.last_pairs.get(&topic_partition).filter(|pair| pair.contains(&last));
         let partner = pair.into_iter().flatten().copied().find(|id| *id != last);
         let is_settled = |id: &i32| {
             let can_report =
@@ -202,10 +212,10 @@ impl Controller {
             return None;
         }
         let logs = partition.replicas.iter().filter_map(|id| Some((*id, end_of(*id)?))).collect();
-        let topic = image.topic(of.topic)?;
+        let topic = image.topic(topic_partition.topic)?;
         let replicas = partition.replicas.len();
-        let min_isr =
-            PartitionChange::new(self.config_sources(), topic, of.index).min_isr(replicas);
+        let min_isr = PartitionChange::new(self.config_sources(), topic, topic_partition.index)
+            .min_isr(replicas);
         let chosen = Comparison { logs, last_leader: last, partner, replicas, min_isr }.best()?;
         Some((chosen, chosen == last))
     }

@@ -111,7 +111,8 @@ impl Session {
         }
         let mut updated = Updated::default();
         if let Some(Update { named, forgotten, partitions_max }) = update {
-            let is_new = |of: &&TopicPartition| !state.partitions.contains(of);
+            let is_new =
+                |topic_partition: &&TopicPartition| !state.partitions.contains(topic_partition);
             updated.added = named.iter().filter(is_new).copied().collect();
             let count = state.partitions.len() + updated.added.len();
             let bytes = SESSION_BYTES + self.group.len() + count * PARTITION_BYTES;
@@ -120,10 +121,10 @@ impl Session {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
             state.partitions.extend(&updated.added);
-            for of in forgotten {
-                state.partitions.remove(of);
+            for topic_partition in forgotten {
+                state.partitions.remove(topic_partition);
             }
-            updated.added.retain(|of| state.partitions.contains(of));
+            updated.added.retain(|topic_partition| state.partitions.contains(topic_partition));
             updated.all = state.partitions.iter().copied().collect();
         }
         state.epoch = epoch.checked_add(1).unwrap_or(1);

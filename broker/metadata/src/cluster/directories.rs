@@ -200,8 +200,8 @@ impl Directories {
     }
 
     /// Notes a partition that has changed or is offline.
-    pub fn watch(&mut self, of: TopicPartition) {
-        self.watched.entry(of).or_default();
+    pub fn watch(&mut self, topic_partition: TopicPartition) {
+        self.watched.entry(topic_partition).or_default();
     }
 
     /// The directory assignments that the image lacks. Each is returned again until the image has
@@ -217,13 +217,15 @@ impl Directories {
         let mut here = Vec::new();
         let mut again = Vec::new();
         let mut lost = Vec::new();
-        self.watched.retain(|&of, watch| {
-            let Some(topic) = image.topic(of.topic) else { return false };
-            let Some(partition) = topic.partitions.get(&of.index) else { return false };
+        self.watched.retain(|&topic_partition, watch| {
+            let Some(topic) = image.topic(topic_partition.topic) else { return false };
+            let Some(partition) = topic.partitions.get(&topic_partition.index) else {
+                return false;
+            };
             let replica = partition.replicas.iter().position(|id| *id == self.node_id);
             let Some(recorded) = replica.map(|at| partition.directories[at]) else { return false };
             let is_tiered = || tiering::is_withheld(image, &topic.name, self.has_bucket);
-            let dir = dir_of(of);
+            let dir = dir_of(topic_partition);
             let condition = dir.map(|dir| self.conditions[dir]).unwrap_or_default();
             let is_successor = |(id, directory): &(&i32, &Uuid)| {
                 let is_fit = self.fit_brokers.get(id).is_some_and(|it| !it.contains(directory));
@@ -234,7 +236,7 @@ impl Directories {
             let should_leave = || {
                 let duty = if partition.leader != self.node_id {
                     Duty::Follower
-                } else if is_offline(of) {
+                } else if is_offline(topic_partition) {
                     Duty::OfflineLeader
                 } else {
                     Duty::Leader
@@ -246,20 +248,20 @@ impl Directories {
                     && condition.is_worth_leaving(now_ms, duty, successors, min_isr)
             };
             let stands_back = stands_back(condition.fitness, &topic.name, partition, recorded);
-            match (is_offline(of), *watch) {
+            match (is_offline(topic_partition), *watch) {
                 // It will not come back, so it must not be elected from outside the ISR either. The
                 // last eligible replica stays, or nobody would be elected when it is usable again.
                 (true, _) if is_tiered() => {
                     let mut eligible = partition.isr.iter().chain(&partition.elr);
                     let has_successor = eligible.any(|id| *id != self.node_id);
                     if has_successor && recorded != DIRECTORY_LOST {
-                        lost.push(of);
+                        lost.push(topic_partition);
                     }
                 }
                 (true, Watch::OfflineSince(since_ms)) => {
                     let is_overdue = now_ms - since_ms >= RESIGN_AFTER_MS;
                     if is_overdue && should_leave() {
-                        lost.push(of);
+                        lost.push(topic_partition);
                     }
                 }
                 (true, _) => *watch = Watch::OfflineSince(now_ms),
@@ -267,19 +269,19 @@ impl Directories {
                 // it again would change the ISR every second.
                 (false, _) if stands_back => {
                     if recorded != DIRECTORY_LOST && should_leave() {
-                        lost.push(of);
+                        lost.push(topic_partition);
                     }
                 }
                 // Its shard has yet to create it.
                 (false, _) if dir.is_none() => {}
                 (false, _) if dir.is_some_and(|dir| recorded != self.ids[dir]) => {
                     *watch = Watch::Reported;
-                    here.extend(dir.map(|dir| (dir, of)));
+                    here.extend(dir.map(|dir| (dir, topic_partition)));
                 }
                 // Kafka's controller elects by the directory that it had before the request, so
                 // only a repeated report makes this replica the leader.
                 (false, Watch::Reported) if partition.leader == NO_LEADER => {
-                    again.extend(dir.map(|dir| (dir, of)))
+                    again.extend(dir.map(|dir| (dir, topic_partition)))
                 }
                 (false, _) => return false,
             }
@@ -290,10 +292,19 @@ impl Directories {
             return Vec::new();
         }
         let mut by_id = BTreeMap::<_, Vec<_>>::new();
-        let here = here.into_iter().map(|(dir, of)| (self.ids[dir], of)).take(PARTITIONS_MAX / 2);
-        let lost = lost.into_iter().map(|of| (DIRECTORY_LOST, of)).take(PARTITIONS_MAX / 2);
-        for (id, of) in here.chain(lost) {
-            by_id.entry(id).or_default().push((of, Partition { partition_index: of.index }));
+        let here = here
+            .into_iter()
+            .map(|(dir, topic_partition)| (self.ids[dir], topic_partition))
+            .take(PARTITIONS_MAX / 2);
+        let lost = lost
+            .into_iter()
+            .map(|topic_partition| (DIRECTORY_LOST, topic_partition))
+            .take(PARTITIONS_MAX / 2);
+        for (id, topic_partition) in here.chain(lost) {
+            by_id
+                .entry(id)
+                .or_default()
+                .push((topic_partition, Partition { partition_index: topic_partition.index }));
         }
         let directory = |(id, partitions): (Uuid, Vec<_>)| {
             let topic = |topic_id, partitions| Topic { topic_id, partitions };

@@ -43,7 +43,7 @@ struct Plan<'a> {
     part_bytes: usize,
     after_bytes: usize,
     /// The log that may adopt the part. Without one, the part is the whole body.
-    slot: Option<LogKey>,
+    log_key: Option<LogKey>,
 }
 
 impl Clients {
@@ -61,7 +61,7 @@ impl Clients {
         frame::end(&mut head, 0, plan.after_bytes);
         session.keep(&head);
         session.copied += plan.begun.len();
-        let is_body = plan.slot.is_none();
+        let is_body = plan.log_key.is_none();
         let bytes = plan.part_bytes;
         session.landed = Some(LandedPart { is_body, bytes, landing: None });
         self.input.landings += 1;
@@ -98,7 +98,7 @@ impl Clients {
             return None;
         }
         let body_at = bytes.len() - body.len();
-        let (Place::Leader(slot), true) = (topic.place(index)?, is_only) else {
+        let (Place::Leader(log_key), true) = (topic.place(index)?, is_only) else {
             let head = &bytes[..body_at];
             let part_bytes = size - body_at;
             return Some(Plan {
@@ -107,7 +107,7 @@ impl Clients {
                 begun: body,
                 part_bytes,
                 after_bytes: 0,
-                slot: None,
+                log_key: None,
             });
         };
         let records_at = body_at + length.end;
@@ -117,21 +117,21 @@ impl Clients {
             begun: &bytes[records_at..],
             part_bytes: records_bytes,
             after_bytes: size.checked_sub(records_at + records_bytes)?,
-            slot: Some(slot),
+            log_key: Some(log_key),
         })
     }
 
     /// Allocates memory for the part. Records are aligned as their log will need them, unless
     /// another append comes first.
     fn landing_for(&mut self, cx: &mut Context<'_>, plan: &Plan<'_>) -> Option<Landing> {
-        let start = match plan.slot {
-            Some(slot) => cx.logs.get(slot)?.partition.log.last_block_bytes(),
+        let start = match plan.log_key {
+            Some(log_key) => cx.logs.get(log_key)?.partition.log.last_block_bytes(),
             None => 0,
         };
         let end = start + plan.part_bytes + plan.after_bytes;
         let size = CHUNK_SIZES.into_iter().find(|size| *size >= end)?;
         // A log caches its chunks whole, so one that is mostly empty would be a waste.
-        let fits = (end >= size / 2 || plan.slot.is_none())
+        let fits = (end >= size / 2 || plan.log_key.is_none())
             && plan.head.len().max(plan.after_bytes) <= AROUND_BYTES_MAX;
         let budget = cx.core.pool().budget_bytes();
         let has_room = (self.input.landings + 1) * CHUNK_BYTES_MAX <= budget / 16

@@ -37,7 +37,7 @@ struct Delayed {
 #[derive(Default)]
 pub struct Logins {
     /// This map is empty without SASL, and a lookup then ends before it computes a hash.
-    of: FxHashMap<ConnId, (Login, SocketAddr)>,
+    by_connection: FxHashMap<ConnId, (Login, SocketAddr)>,
     /// Ascending by time, because the delay is always the same.
     delayed: VecDeque<Delayed>,
     token_keys: TokenKeys,
@@ -47,24 +47,24 @@ impl Logins {
     /// Demands a login of a new connection if its listener has SASL.
     pub fn accepted(&mut self, cx: &Context<'_>, conn: ConnId, on: ListenerId, peer: SocketAddr) {
         if let Some(settings) = cx.shared.config.logins.of(on) {
-            self.of.insert(conn, (Login::new(Arc::clone(settings)), peer));
+            self.by_connection.insert(conn, (Login::new(Arc::clone(settings)), peer));
         }
     }
 
     /// A connection has ended.
     pub fn closed(&mut self, conn: ConnId) {
-        self.of.remove(&conn);
+        self.by_connection.remove(&conn);
     }
 
     /// The size limit of the connection's next frame in bytes, while it has yet to log in.
     #[inline]
     pub fn frame_bytes_max(&self, conn: ConnId) -> Option<u32> {
-        self.of.get(&conn)?.0.frame_bytes_max()
+        self.by_connection.get(&conn)?.0.frame_bytes_max()
     }
 
     /// The connections that have yet to log in.
     pub fn unauthenticated(&self) -> impl Iterator<Item = ConnId> {
-        self.of.keys().copied().filter(|conn| self.frame_bytes_max(*conn).is_some())
+        self.by_connection.keys().copied().filter(|conn| self.frame_bytes_max(*conn).is_some())
     }
 
     /// Says why a frame's size is refused.
@@ -98,7 +98,7 @@ impl Clients {
         conn: ConnId,
         frame: &[u8],
     ) -> Frame {
-        let login = self.logins.of.get(&conn).map(|(login, _)| login);
+        let login = self.logins.by_connection.get(&conn).map(|(login, _)| login);
         if login.is_some_and(|login| !login.admits(cx.core.steady_ms(), frame)) {
             return match self.try_admit(cx, parts, conn, None, frame) {
                 Err(why) => Frame::Held(why),
@@ -109,7 +109,7 @@ impl Clients {
         let result = self.handle_frame(cx, parts, conn, frame);
         if is_unauthenticated
             && matches!(result, Frame::Handled)
-            && let Some((login, _)) = self.logins.of.get_mut(&conn)
+            && let Some((login, _)) = self.logins.by_connection.get_mut(&conn)
         {
             login.served(frame);
         }
@@ -118,7 +118,8 @@ impl Clients {
 
     fn advance_login(&mut self, cx: &mut Context<'_>, conn: ConnId, frame: &[u8]) -> Frame {
         let session = self.sessions.get_mut(&conn).filter(|session| !session.closing);
-        let Some((session, (login, peer))) = session.zip(self.logins.of.get_mut(&conn)) else {
+        let Some((session, (login, peer))) = session.zip(self.logins.by_connection.get_mut(&conn))
+        else {
             return Frame::Closed;
         };
         let mut context = LoginContext {
@@ -177,7 +178,8 @@ impl Clients {
     /// Closes the connections whose login takes too long.
     pub(super) fn close_overdue_logins(&mut self, cx: &mut Context<'_>) {
         // A broker that is not ready reads no requests, so its clients cannot log in.
-        for (conn, (login, peer)) in self.logins.of.iter_mut().filter(|_| self.is_ready) {
+        for (conn, (login, peer)) in self.logins.by_connection.iter_mut().filter(|_| self.is_ready)
+        {
             if let Some(event) = login.check_time(cx.core.steady_ms()) {
                 record(cx, login, *peer, &event);
                 cx.core.abort(*conn);

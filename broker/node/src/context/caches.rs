@@ -77,11 +77,11 @@ pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
     may_begin
 }
 
-/// Counts `bytes` of indexes that a read has loaded for the log in `slot`.
-pub fn index_loaded(cx: &mut Context<'_>, slot: LogKey, bytes: usize) {
+/// Counts `bytes` of indexes that a read has loaded for the log `log_key`.
+pub fn index_loaded(cx: &mut Context<'_>, log_key: LogKey, bytes: usize) {
     cx.logs.index_bytes += bytes;
     if cx.logs.index_bytes > cx.account.limit(Use::Indexes) {
-        evict_indexes(cx, Some(slot));
+        evict_indexes(cx, Some(log_key));
     }
 }
 
@@ -93,16 +93,16 @@ pub fn limit_indexes(cx: &mut Context<'_>) {
     if cx.logs.index_bytes <= allowed || cx.world.stopping {
         return;
     }
-    let size = |(slot, it): (LogKey, &Hosted)| (slot, it.partition.log.active_index_bytes());
+    let size = |(log_key, it): (LogKey, &Hosted)| (log_key, it.partition.log.active_index_bytes());
     let mut active: Vec<_> = partitions(cx).map(size).collect();
     let mut total: usize = active.iter().map(|(_, bytes)| bytes).sum();
     active.sort_by_key(|(_, bytes)| Reverse(*bytes));
-    for (slot, bytes) in active {
+    for (log_key, bytes) in active {
         if total <= allowed || bytes < ROLL_INDEX_BYTES_MIN {
             break;
         }
-        cx.logs.get_mut(slot).expect("it is listed").partition.log.roll_now();
-        cx.logs.touch(slot);
+        cx.logs.get_mut(log_key).expect("it is listed").partition.log.roll_now();
+        cx.logs.touch(log_key);
         total -= bytes;
     }
 }
@@ -113,10 +113,10 @@ fn evict_indexes(cx: &mut Context<'_>, spared: Option<LogKey>) {
     let budget = cx.account.limit(Use::Indexes);
     let mut total: usize = partitions(cx).map(|(_, it)| it.partition.log.index_bytes()).sum();
     if total > budget {
-        let mut logs: Vec<_> = partitions(cx).map(|(slot, it)| (it.read_at, slot)).collect();
+        let mut logs: Vec<_> = partitions(cx).map(|(log_key, it)| (it.read_at, log_key)).collect();
         logs.sort_unstable();
-        for (_, slot) in logs.into_iter().filter(|(_, slot)| Some(*slot) != spared) {
-            total -= cx.logs.get_mut(slot).expect("it is listed").partition.log.evict_indexes();
+        for (_, log_key) in logs.into_iter().filter(|(_, log_key)| Some(*log_key) != spared) {
+            total -= cx.logs.get_mut(log_key).expect("it is listed").partition.log.evict_indexes();
             // Some room is left, so that the next loads need not walk over all logs.
             if total <= budget - budget / 16 {
                 break;
@@ -128,5 +128,6 @@ fn evict_indexes(cx: &mut Context<'_>, spared: Option<LogKey>) {
 
 fn partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (LogKey, &'a Hosted)> {
     let logs = &*cx.logs;
-    logs.keys().filter_map(|slot| Some((slot, logs.get(slot).filter(|hosted| !hosted.deleted)?)))
+    logs.keys()
+        .filter_map(|log_key| Some((log_key, logs.get(log_key).filter(|hosted| !hosted.deleted)?)))
 }

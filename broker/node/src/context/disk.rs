@@ -19,7 +19,7 @@ use crate::message::Completion;
 /// An operation of a log, in flight.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOp {
-    pub slot: LogKey,
+    pub log_key: LogKey,
     /// The log's id of the operation.
     pub id: u64,
     pub file: FileId,
@@ -30,7 +30,7 @@ pub struct LogOp {
 
 /// A request that waits in the scheduler.
 pub enum Queued {
-    /// The pending writes of the log in this slot, as they are when the scheduler starts the
+    /// The pending writes of the log with this key, as they are when the scheduler starts the
     /// commit.
     Commit(LogKey, Class),
     /// A read whose next step is a range of a segment.

@@ -45,7 +45,7 @@ pub struct Hosted {
     /// The partition.
     pub partition: Partition<LogMemory>,
     /// The partition's topic id and index.
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The log directory.
     pub dir: DirIndex,
     pub files: Vec<(FileId, SegmentFile)>,
@@ -83,10 +83,14 @@ pub struct Hosted {
 }
 
 impl Hosted {
-    pub fn new(of: TopicPartition, dir: DirIndex, partition: Partition<LogMemory>) -> Hosted {
+    pub fn new(
+        topic_partition: TopicPartition,
+        dir: DirIndex,
+        partition: Partition<LogMemory>,
+    ) -> Hosted {
         Hosted {
             partition,
-            of,
+            topic_partition,
             dir,
             files: Vec::new(),
             listed: false,
@@ -112,7 +116,7 @@ impl Hosted {
         let log = &self.partition.log;
         let end = PartitionEnd {
             topic: self.partition.topic.name.to_string(),
-            partition: self.of.index,
+            partition: self.topic_partition.index,
             high_watermark: self.partition.high_watermark(),
             flushed: log.recovery_point(),
             log_start: log.log_start_offset(),
@@ -122,7 +126,7 @@ impl Hosted {
         self.reported.recovery_point = end.flushed;
         self.reported.log_start = end.log_start;
         self.reported.high_watermark = end.high_watermark;
-        (self.of, end)
+        (self.topic_partition, end)
     }
 
     /// Whether the log is about to leave the table for the last step of its move.
@@ -149,10 +153,10 @@ pub struct DirSums {
     pub dependent_bytes: [u64; 2],
 }
 
-/// The table of open logs. A log's key in it is called its slot.
+/// The table of open logs. A log's key in it is called its key.
 #[derive(Default)]
 pub struct Logs {
-    slots: Slab<LogKey, Hosted>,
+    hosted: Slab<LogKey, Hosted>,
     /// Logs with something to write or to acknowledge at the end of the turn.
     dirty: Vec<LogKey>,
     /// The sum of [`Hosted::producers_counted`].
@@ -173,38 +177,38 @@ impl Logs {
         Logs { by_dir: vec![DirSums::default(); dirs], ..Logs::default() }
     }
 
-    /// The directory of the log in `slot`. For a log that has left, any directory will do.
-    pub fn dir_of(&self, slot: LogKey) -> DirIndex {
-        self.get(slot).map_or(DirIndex::FIRST, |hosted| hosted.dir)
+    /// The directory of the log `log_key`. For a log that has left, any directory will do.
+    pub fn dir_of(&self, log_key: LogKey) -> DirIndex {
+        self.get(log_key).map_or(DirIndex::FIRST, |hosted| hosted.dir)
     }
 
-    pub fn get(&self, slot: LogKey) -> Option<&Hosted> {
-        self.slots.get(slot)
+    pub fn get(&self, log_key: LogKey) -> Option<&Hosted> {
+        self.hosted.get(log_key)
     }
 
-    pub fn get_mut(&mut self, slot: LogKey) -> Option<&mut Hosted> {
-        self.slots.get_mut(slot)
+    pub fn get_mut(&mut self, log_key: LogKey) -> Option<&mut Hosted> {
+        self.hosted.get_mut(log_key)
     }
 
-    /// Whether a segment was deleted or compacted, or its log has left the slot.
-    pub fn is_retired(&self, Segment { slot, file }: Segment) -> bool {
-        self.get(slot).is_none_or(|hosted| hosted.partition.log.is_retired(file))
+    /// Whether a segment was deleted or compacted, or its log has left the key.
+    pub fn is_retired(&self, Segment { log_key, file }: Segment) -> bool {
+        self.get(log_key).is_none_or(|hosted| hosted.partition.log.is_retired(file))
     }
 
     pub fn keys(&self) -> impl Iterator<Item = LogKey> + '_ {
-        self.slots.keys()
+        self.hosted.keys()
     }
 
     pub fn len(&self) -> usize {
-        self.slots.len()
+        self.hosted.len()
     }
 
     pub fn insert(&mut self, hosted: Hosted) -> LogKey {
-        self.slots.insert(hosted)
+        self.hosted.insert(hosted)
     }
 
-    pub fn remove(&mut self, slot: LogKey) -> Option<Hosted> {
-        let hosted = self.slots.remove(slot)?;
+    pub fn remove(&mut self, log_key: LogKey) -> Option<Hosted> {
+        let hosted = self.hosted.remove(log_key)?;
         let sums = &mut self.by_dir[hosted.dir];
         self.held_bytes -= hosted.held_bytes[0];
         sums.held_bytes -= hosted.held_bytes[1];
@@ -220,7 +224,7 @@ impl Logs {
 
     /// For a loop over many logs: prefetches those that come `next`, each as far as is due.
     pub fn prefetch_ahead<'a>(&self, next: impl Iterator<Item = &'a LogKey>) {
-        let mut ahead = next.step_by(2).skip(1).map(|slot| self.get(*slot));
+        let mut ahead = next.step_by(2).skip(1).map(|log_key| self.get(*log_key));
         for step in [Prefetch::Tail, Prefetch::Segment] {
             ahead.next().flatten().inspect(|hosted| hosted.partition.log.prefetch(step));
         }
@@ -228,20 +232,20 @@ impl Logs {
     }
 
     /// Marks a log for the commit at the end of the turn.
-    pub fn touch(&mut self, slot: LogKey) {
-        if let Some(hosted) = self.slots.get_mut(slot)
+    pub fn touch(&mut self, log_key: LogKey) {
+        if let Some(hosted) = self.hosted.get_mut(log_key)
             && !hosted.listed
         {
             hosted.listed = true;
-            self.dirty.push(slot);
+            self.dirty.push(log_key);
         }
     }
 
     /// Takes the next marked log.
     pub fn next_dirty(&mut self) -> Option<LogKey> {
         self.prefetch_ahead(self.dirty.iter().rev());
-        let slot = self.dirty.pop()?;
-        if let Some(hosted) = self.slots.get_mut(slot) {
+        let log_key = self.dirty.pop()?;
+        if let Some(hosted) = self.hosted.get_mut(log_key) {
             hosted.listed = false;
             let recount = |sum: &mut u64, part: &mut u64, now| {
                 *sum = *sum + now - std::mem::replace(part, now)
@@ -257,8 +261,8 @@ impl Logs {
                 recount(&mut sums.dependent_bytes[kind as usize], &mut usage.dependent_bytes, now);
             }
         }
-        self.queue_for_eviction(slot);
-        Some(slot)
+        self.queue_for_eviction(log_key);
+        Some(log_key)
     }
 
     /// The logs that are marked.
@@ -266,13 +270,13 @@ impl Logs {
         &self.dirty
     }
 
-    fn queue_for_eviction(&mut self, slot: LogKey) {
-        if let Some(hosted) = self.slots.get_mut(slot)
+    fn queue_for_eviction(&mut self, log_key: LogKey) {
+        if let Some(hosted) = self.hosted.get_mut(log_key)
             && hosted.eviction_key.is_none()
             && let Some(oldest) = hosted.partition.log.oldest_chunk()
         {
             hosted.eviction_key = Some(oldest.serial());
-            self.by_age.insert(oldest.serial(), slot);
+            self.by_age.insert(oldest.serial(), log_key);
         }
     }
 
@@ -283,15 +287,15 @@ impl Logs {
 
     /// Evicts the oldest written chunk of all logs; returns false if there is none.
     pub fn evict_oldest(&mut self) -> bool {
-        while let Some((key, slot)) = self.by_age.pop_first() {
-            let hosted = self.slots.get_mut(slot).expect("a removed log leaves the queue");
+        while let Some((key, log_key)) = self.by_age.pop_first() {
+            let hosted = self.hosted.get_mut(log_key).expect("a removed log leaves the queue");
             hosted.eviction_key = None;
             let log = &mut hosted.partition.log;
             if log.oldest_chunk().is_none_or(|oldest| oldest.serial() != key) {
                 // The chunk was dropped together with its segment.
-                self.queue_for_eviction(slot);
+                self.queue_for_eviction(log_key);
             } else if log.evict(1) > 0 {
-                self.queue_for_eviction(slot);
+                self.queue_for_eviction(log_key);
                 return true;
             }
             // A log whose oldest chunk is not written yet is queued again when that write ends.
@@ -306,18 +310,22 @@ impl LogTable for Logs {
     type Memory = LogMemory;
 
     #[inline]
-    fn log(&self, slot: LogKey, kind: Kind) -> Option<(&Log<LogMemory>, &Usage)> {
-        self.get(slot).map(|hosted| (&hosted.partition.log, &hosted.journals[kind as usize]))
+    fn log(&self, log_key: LogKey, kind: Kind) -> Option<(&Log<LogMemory>, &Usage)> {
+        self.get(log_key).map(|hosted| (&hosted.partition.log, &hosted.journals[kind as usize]))
     }
 
     #[inline]
-    fn log_mut(&mut self, slot: LogKey, kind: Kind) -> Option<LogMut<'_, LogMemory>> {
-        let Hosted { of, partition, journals, .. } = self.get_mut(slot)?;
-        Some(LogMut { of, log: &mut partition.log, usage: &mut journals[kind as usize] })
+    fn log_mut(&mut self, log_key: LogKey, kind: Kind) -> Option<LogMut<'_, LogMemory>> {
+        let Hosted { topic_partition, partition, journals, .. } = self.get_mut(log_key)?;
+        Some(LogMut {
+            topic_partition,
+            log: &mut partition.log,
+            usage: &mut journals[kind as usize],
+        })
     }
 
     fn keys_in(&self, dir: DirIndex) -> impl Iterator<Item = LogKey> {
-        self.keys().filter(move |slot| self.dir_of(*slot) == dir)
+        self.keys().filter(move |log_key| self.dir_of(*log_key) == dir)
     }
 
     #[inline]
@@ -326,7 +334,7 @@ impl LogTable for Logs {
     }
 
     #[inline]
-    fn wake(&mut self, slot: LogKey) {
-        self.touch(slot);
+    fn wake(&mut self, log_key: LogKey) {
+        self.touch(log_key);
     }
 }

@@ -148,9 +148,9 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// The log directory of the log in `slot`.
-    pub fn log_dir(&self, slot: LogKey) -> &'a LogDir {
-        &self.shared.dirs.open[self.logs.dir_of(slot)]
+    /// The log directory of the log `log_key`.
+    pub fn log_dir(&self, log_key: LogKey) -> &'a LogDir {
+        &self.shared.dirs.open[self.logs.dir_of(log_key)]
     }
 
     /// Sends a message to a shard, which may be this one.
@@ -251,43 +251,50 @@ impl<'a> Context<'a> {
 
     /// Sends a verification to the transaction's coordinator, on this broker or another.
     pub fn verify_transaction(&mut self, verification: Verification) {
-        let of = self.world.coordinator_of(Kind::Transactions, &verification.transactional_id);
-        if let Some(broker) = of.ok().and_then(|of| self.world.remote_leader(of)) {
+        let topic_partition =
+            self.world.coordinator_of(Kind::Transactions, &verification.transactional_id);
+        if let Some(broker) = topic_partition
+            .ok()
+            .and_then(|topic_partition| self.world.remote_leader(topic_partition))
+        {
             return self.emit(Event::SendVerification(broker, verification));
         }
         let Verification { caller, transactional_id, producer, partitions, add } = verification;
         let (producer_id, producer_epoch) = producer;
         let request =
             txn::Verify { transactional_id, producer_id, producer_epoch, partitions, add };
-        self.call_coordinator(caller, of, request.untyped());
+        self.call_coordinator(caller, topic_partition, request.untyped());
     }
 
-    /// Whether a verified write has to wait, because the log in `slot` has lost the marker of the
+    /// Whether a verified write has to wait, because the log `log_key` has lost the marker of the
     /// producer's previous transaction. The write would make both transactions one. This starts to
     /// settle the previous one.
-    pub fn must_settle_first(&mut self, slot: LogKey, producer_id: i64, epoch: i16) -> bool {
-        let producers = self.logs.get(slot).map(|it| it.partition.log.producers());
+    pub fn must_settle_first(&mut self, log_key: LogKey, producer_id: i64, epoch: i16) -> bool {
+        let producers = self.logs.get(log_key).map(|it| it.partition.log.producers());
         let is_open = producers.is_some_and(|it| it.is_open_before(producer_id, epoch));
         if is_open {
-            self.emit(Event::Superseded { slot, producer_id, epoch });
+            self.emit(Event::Superseded { log_key, producer_id, epoch });
         }
         is_open
     }
 
-    /// Sends a request to the coordinator of partition `of`, on whichever shard it runs. `caller`
-    /// gets the response, or the error if `of` is one.
+    /// Sends a request to the coordinator of partition `topic_partition`, on whichever shard it
+    /// runs. `caller` gets the response, or the error if `topic_partition` is one.
     pub fn call_coordinator(
         &mut self,
         caller: CoordinatorCaller,
-        of: Result<TopicPartition, ErrorCode>,
+        topic_partition: Result<TopicPartition, ErrorCode>,
         subrequest: CoordinatorRequest,
     ) {
-        let shard = match of.ok().and_then(|of| self.world.place(of)) {
+        let shard = match topic_partition
+            .ok()
+            .and_then(|topic_partition| self.world.place(topic_partition))
+        {
             Some(Place::OtherShard(shard)) => shard,
             _ => self.world.shard,
         };
-        let message = match of {
-            Ok(of) => Message::Coordinate { caller, of, subrequest },
+        let message = match topic_partition {
+            Ok(topic_partition) => Message::Coordinate { caller, topic_partition, subrequest },
             Err(code) => Message::Coordinated { caller, answer: Err(code) },
         };
         self.post(shard, message);
@@ -357,8 +364,8 @@ impl<'a> Context<'a> {
     /// The counters to update for a topic: those of the leader's log if it is open here, otherwise
     /// those kept per topic or for deleted topics.
     pub fn topic_counts(&mut self, place: Place, topic: Uuid) -> &mut TopicCounters {
-        if let Place::Leader(slot) = place
-            && let Some(hosted) = self.logs.get_mut(slot)
+        if let Place::Leader(log_key) = place
+            && let Some(hosted) = self.logs.get_mut(log_key)
         {
             return &mut hosted.counts;
         }

@@ -116,7 +116,7 @@ impl SharedTier {
 #[derive(Clone, Debug)]
 pub struct ClosedLog {
     /// The partition.
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The offsets to write to the checkpoint files.
     pub end: PartitionEnd,
     /// Whether everything is on disk as a clean stop leaves it.

@@ -14,12 +14,12 @@ use crate::files::read::Incarnation;
 const PAGE_OFFSETS: usize = 2000;
 
 impl Coordinators {
-    /// The slot, the incarnation and the partition of each group coordinator that has read its
+    /// The key, the incarnation and the partition of each group coordinator that has read its
     /// whole log.
     pub fn serving_groups(&self) -> impl Iterator<Item = (Incarnation, TopicPartition)> {
         let serving = self.by_log.iter().filter(|(_, it)| it.is_serving());
         let of_groups = serving.filter(|(_, it)| it.machine.kind() == Kind::Groups);
-        of_groups.map(|(_, it)| (it.incarnation, it.of))
+        of_groups.map(|(_, it)| (it.incarnation, it.topic_partition))
     }
 
     /// The offsets that follow `after`, and the cursor for the next page if there is one. Returns
@@ -31,10 +31,10 @@ impl Coordinators {
         after: Option<&OffsetsCursor>,
     ) -> Option<(Vec<CommittedOffsets>, Option<OffsetsCursor>)> {
         let coordinator =
-            self.by_log.get(&incarnation.slot).filter(|it| it.incarnation == incarnation)?;
+            self.by_log.get(&incarnation.log_key).filter(|it| it.incarnation == incarnation)?;
         let groups = coordinator.machine.groups()?;
         let topics = self.topics(cx);
         let page = contain(|| groups.page_of_offsets(after, PAGE_OFFSETS, &topics));
-        page.inspect_err(|why| panics::report(cx, incarnation.slot, why)).ok()
+        page.inspect_err(|why| panics::report(cx, incarnation.log_key, why)).ok()
     }
 }

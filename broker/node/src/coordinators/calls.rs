@@ -203,13 +203,13 @@ impl CoordinatorCalls {
         let may_send = !is_queued || queue.front() == Some(&key);
         while may_send
             && call.sent < call.per_turn
-            && let Some((entry, (of, subrequest))) = call.gathering.next()
+            && let Some((entry, (topic_partition, subrequest))) = call.gathering.next()
         {
             call.sent += 1;
             if call.sent == call.per_turn {
                 self.paused.push_back(key);
             }
-            cx.call_coordinator(CoordinatorCaller::Client(key, entry), of, subrequest);
+            cx.call_coordinator(CoordinatorCaller::Client(key, entry), topic_partition, subrequest);
         }
         if call.gathering.is_done()
             && let Some(call) = self.calls.remove(key)

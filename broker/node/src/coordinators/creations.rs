@@ -12,16 +12,16 @@ use crate::context::Context;
 
 /// The topics that a group has asked the controller for.
 pub struct AskedTopics {
-    /// The slot of the log of the group's coordinator.
-    slot: LogKey,
+    /// The key of the log of the group's coordinator.
+    log_key: LogKey,
     group_id: String,
     names: Vec<String>,
 }
 
 impl AskedTopics {
-    pub fn new(slot: LogKey, creation: &TopicCreation) -> AskedTopics {
+    pub fn new(log_key: LogKey, creation: &TopicCreation) -> AskedTopics {
         let names = creation.topics.iter().map(|topic| topic.name.clone()).collect();
-        AskedTopics { slot, group_id: creation.group_id.clone(), names }
+        AskedTopics { log_key, group_id: creation.group_id.clone(), names }
     }
 }
 
@@ -30,7 +30,7 @@ impl Coordinators {
     pub fn topics_created(
         &mut self,
         cx: &mut Context<'_>,
-        AskedTopics { slot, group_id, names }: AskedTopics,
+        AskedTopics { log_key, group_id, names }: AskedTopics,
         result: Result<Vec<u8>, Failure>,
     ) {
         let failures = forward::not_created(names, result);
@@ -46,6 +46,6 @@ impl Coordinators {
             );
         }
         let event = group::Event::Streams(streams::Event::TopicsCreated { group_id, failures });
-        self.decide(cx, slot, |machine, context| machine.step(Event::Group(event), context));
+        self.decide(cx, log_key, |machine, context| machine.step(Event::Group(event), context));
     }
 }

@@ -37,35 +37,35 @@ impl Coordinators {
             return;
         }
         while self.replayed_bytes < LOAD_BYTES
-            && let Some(slot) = self.paused.pop_front()
+            && let Some(log_key) = self.paused.pop_front()
         {
-            self.read_on(cx, slot);
+            self.read_on(cx, log_key);
         }
-        for slot in std::mem::take(&mut self.opened) {
-            self.load(cx, slot);
+        for log_key in std::mem::take(&mut self.opened) {
+            self.load(cx, log_key);
         }
         self.replayed_bytes = 0;
     }
 
     /// Begins to load the coordinator of a log, if it has one and this node leads it.
-    pub(super) fn load(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        let Some(hosted) = cx.logs.get(slot) else { return };
+    pub(super) fn load(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(hosted) = cx.logs.get(log_key) else { return };
         let Some(kind) = Kind::of_topic(&hosted.partition.topic.name) else { return };
         if hosted.deleted || !hosted.partition.is_leader() || hosted.partition.log.is_failed() {
             return;
         }
-        let of = hosted.of;
+        let topic_partition = hosted.topic_partition;
         let next = hosted.partition.log.log_start_offset();
         let defaults = &cx.shared.config.defaults;
         let loaded_at = super::clock(cx);
         let machine = match contain(|| Machine::new(kind, defaults, loaded_at, &self.memory)) {
             Ok(machine) => machine,
-            Err(why) => return self.panicked(cx, slot, None, &why),
+            Err(why) => return self.panicked(cx, log_key, None, &why),
         };
         self.incarnations += 1;
         let coordinator = Coordinator {
-            of,
-            incarnation: Incarnation { slot, number: self.incarnations },
+            topic_partition,
+            incarnation: Incarnation { log_key, number: self.incarnations },
             machine,
             loaded_at,
             charge: cx.account.charge(Use::Coordinators, 0),
@@ -75,28 +75,28 @@ impl Coordinators {
             unreplicated: None,
             pruning: None,
         };
-        self.remove(slot);
-        self.by_log.insert(slot, coordinator);
-        self.read_on(cx, slot);
+        self.remove(log_key);
+        self.by_log.insert(log_key, coordinator);
+        self.read_on(cx, log_key);
     }
 
     /// Continues to load a coordinator's log, until it has to wait for the disk or the next turn.
-    pub fn read_on(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        if self.by_log.get(&slot).is_none_or(|it| it.reader.is_none()) {
+    pub fn read_on(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        if self.by_log.get(&log_key).is_none_or(|it| it.reader.is_none()) {
             return;
         }
         let loads = self.by_log.values().filter(|it| it.reader.is_some()).count();
         let bytes_max = (LOAD_BYTES / loads).max(LOAD_BYTES_MIN);
         loop {
-            let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+            let Some(coordinator) = self.by_log.get_mut(&log_key) else { return };
             let Some(reader) = &mut coordinator.reader else { return };
-            let Some(hosted) = cx.logs.get(slot) else { return };
+            let Some(hosted) = cx.logs.get(log_key) else { return };
             if reader.reading {
                 return;
             }
             if self.replayed_bytes >= LOAD_BYTES {
-                if !self.paused.contains(&slot) {
-                    self.paused.push_back(slot);
+                if !self.paused.contains(&log_key) {
+                    self.paused.push_back(log_key);
                 }
                 return;
             }
@@ -104,7 +104,7 @@ impl Coordinators {
             let from = reader.next.max(log.log_start_offset());
             let end = log.end_offset();
             if from >= end {
-                return self.read_to_the_end(cx, slot);
+                return self.read_to_the_end(cx, log_key);
             }
             let upto = hosted.partition.high_watermark();
             if from >= upto {
@@ -113,7 +113,7 @@ impl Coordinators {
             }
             match log.read(from, upto, bytes_max, true) {
                 Ok(ReadPlan::Memory { slices, .. }) => {
-                    if !self.replay(cx, slot, from, &slices) {
+                    if !self.replay(cx, log_key, from, &slices) {
                         return;
                     }
                 }
@@ -123,9 +123,9 @@ impl Coordinators {
                     let incarnation = coordinator.incarnation;
                     let purpose = ReadFor::Load { incarnation, from, upto, bytes_max };
                     let plan = within_a_read(plan);
-                    return cx.emit(Event::Read(ColdRead { slot, purpose, plan }));
+                    return cx.emit(Event::Read(ColdRead { log_key, purpose, plan }));
                 }
-                Err(error) => return self.loading_failed(cx, slot, &format!("{error:?}")),
+                Err(error) => return self.loading_failed(cx, log_key, &format!("{error:?}")),
             }
         }
     }
@@ -140,8 +140,8 @@ impl Coordinators {
         from: i64,
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
-        let slot = incarnation.slot;
-        let coordinator = self.by_log.get_mut(&slot);
+        let log_key = incarnation.log_key;
+        let coordinator = self.by_log.get_mut(&log_key);
         // Ignore a read for an unloaded coordinator: its successor reads the log from the start.
         let coordinator = coordinator.filter(|it| it.incarnation == incarnation);
         let Some(coordinator) = coordinator else { return };
@@ -153,22 +153,28 @@ impl Coordinators {
         match slices {
             Ok(slices) if slices.is_empty() => {}
             Ok(slices) => {
-                if self.replay(cx, slot, from, &slices) {
-                    self.read_on(cx, slot);
+                if self.replay(cx, log_key, from, &slices) {
+                    self.read_on(cx, log_key);
                 }
             }
             Err(ErrorCode::KafkaStorageError) if now_ms - since_ms < READ_RETRY_MS => {
                 reader.failing_since_ms = Some(since_ms);
             }
-            Err(code) => self.loading_failed(cx, slot, &format!("{code:?}")),
+            Err(code) => self.loading_failed(cx, log_key, &format!("{code:?}")),
         }
     }
 
     /// Replays the batches from offset `from` on. Returns whether the load should read on at once.
     /// It must not after a read without batches, which happens when the high watermark lies in a
     /// gap that compaction has left. The same read would be repeated for ever.
-    fn replay(&mut self, cx: &mut Context<'_>, slot: LogKey, from: i64, slices: &[Slice]) -> bool {
-        let Some(coordinator) = self.by_log.get_mut(&slot) else { return false };
+    fn replay(
+        &mut self,
+        cx: &mut Context<'_>,
+        log_key: LogKey,
+        from: i64,
+        slices: &[Slice],
+    ) -> bool {
+        let Some(coordinator) = self.by_log.get_mut(&log_key) else { return false };
         let Some(reader) = &mut coordinator.reader else { return false };
         // A batch may lie across the log's chunks.
         let bytes = slices.iter().map(|slice| &slice[..]).collect::<Vec<&[u8]>>().concat();
@@ -179,28 +185,28 @@ impl Coordinators {
         match contain(|| ringlog_coordinators::replay(machine, codecs, &bytes, from)) {
             Ok(Ok(replayed)) => {
                 reader.next = replayed.next;
-                self.weigh(slot);
-                self.log_skipped(cx, slot, &replayed);
+                self.weigh(log_key);
+                self.log_skipped(cx, log_key, &replayed);
                 replayed.next > from
             }
             Ok(Err(error)) => {
-                self.loading_failed(cx, slot, &format!("a batch cannot be read: {error}"));
+                self.loading_failed(cx, log_key, &format!("a batch cannot be read: {error}"));
                 false
             }
             Err(why) => {
-                self.panicked(cx, slot, None, &why);
+                self.panicked(cx, log_key, None, &why);
                 false
             }
         }
     }
 
     /// Logs the records that the replay skipped.
-    fn log_skipped(&self, cx: &Context<'_>, slot: LogKey, replayed: &Replay) {
+    fn log_skipped(&self, cx: &Context<'_>, log_key: LogKey, replayed: &Replay) {
         let Replay { unknown, unreadable, why, .. } = replayed;
         if *unknown == 0 && *unreadable == 0 {
             return;
         }
-        let dir = cx.logs.get(slot).map(|hosted| hosted.partition.log.dir().display());
+        let dir = cx.logs.get(log_key).map(|hosted| hosted.partition.log.dir().display());
         let dir = dir.map(|dir| dir.to_string()).unwrap_or_default();
         if *unknown > 0 {
             tracing::warn!(dir, unknown, "skipped coordinator records of unknown types");
@@ -212,14 +218,14 @@ impl Coordinators {
     }
 
     /// Finishes the load, so that the coordinator starts serving.
-    fn read_to_the_end(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
-        let of = coordinator.of;
+    fn read_to_the_end(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(coordinator) = self.by_log.get_mut(&log_key) else { return };
+        let topic_partition = coordinator.topic_partition;
         coordinator.reader = None;
         // The last step looks at the whole state once more.
         self.replayed_bytes += coordinator.machine.bytes();
-        let epoch = cx.world.leader_epoch(of.topic, of.index);
-        self.decide(cx, slot, |machine, context| machine.loaded(context, epoch));
+        let epoch = cx.world.leader_epoch(topic_partition.topic, topic_partition.index);
+        self.decide(cx, log_key, |machine, context| machine.loaded(context, epoch));
     }
 
     /// Retries loads that failed or lacked memory, and looks for logs that are stalled.
@@ -227,53 +233,53 @@ impl Coordinators {
         self.log_pressure(cx);
         let now_ms = cx.core.steady_ms();
         let due = self.unread.extract_if(.., |(again_ms, _)| *again_ms <= now_ms);
-        let due: Vec<_> = due.map(|(_, slot)| slot).collect();
-        for slot in due {
-            if !cx.world.stopping && !self.by_log.contains_key(&slot) {
-                self.schedule_load(slot);
+        let due: Vec<_> = due.map(|(_, log_key)| log_key).collect();
+        for log_key in due {
+            if !cx.world.stopping && !self.by_log.contains_key(&log_key) {
+                self.schedule_load(log_key);
             }
         }
-        for slot in self.by_log.keys().copied().collect::<Vec<_>>() {
+        for log_key in self.by_log.keys().copied().collect::<Vec<_>>() {
             let is_stale = |it: &Coordinator| super::clock(cx).was_set_back_since(it.loaded_at);
-            if self.by_log.get(&slot).is_some_and(is_stale) {
-                self.unload(cx, slot);
-                self.schedule_load(slot);
+            if self.by_log.get(&log_key).is_some_and(is_stale) {
+                self.unload(cx, log_key);
+                self.schedule_load(log_key);
             }
-            self.watch_replication(cx, slot);
-            self.reload_if_stalled(cx, slot);
-            self.read_on(cx, slot);
+            self.watch_replication(cx, log_key);
+            self.reload_if_stalled(cx, log_key);
+            self.read_on(cx, log_key);
         }
     }
 
-    fn loading_failed(&mut self, cx: &mut Context<'_>, slot: LogKey, why: &str) {
-        let dir = cx.logs.get(slot).map(|hosted| hosted.partition.log.dir().to_path_buf());
+    fn loading_failed(&mut self, cx: &mut Context<'_>, log_key: LogKey, why: &str) {
+        let dir = cx.logs.get(log_key).map(|hosted| hosted.partition.log.dir().to_path_buf());
         tracing::error!(partition = ?dir, why, "a coordinator's log cannot be read");
-        self.unload(cx, slot);
-        self.unread.push((cx.core.steady_ms() + RELOAD_MS, slot));
+        self.unload(cx, log_key);
+        self.unread.push((cx.core.steady_ms() + RELOAD_MS, log_key));
     }
 
     /// Unloads a coordinator, and answers its pending requests with NOT_COORDINATOR.
-    pub fn unload(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        if !self.remove(slot) {
+    pub fn unload(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        if !self.remove(log_key) {
             return;
         }
-        for ticket in self.waiting_for(slot) {
+        for ticket in self.waiting_for(log_key) {
             self.answer_caller(cx, ticket, Err(ErrorCode::NotCoordinator));
         }
     }
 
     /// The requests that wait for the coordinator of a log.
-    pub(super) fn waiting_for(&self, slot: LogKey) -> Vec<Ticket> {
+    pub(super) fn waiting_for(&self, log_key: LogKey) -> Vec<Ticket> {
         let callers = &self.callers;
         let waiting =
-            callers.keys().filter(|key| callers.get(*key).is_some_and(|a| a.slot == slot));
+            callers.keys().filter(|key| callers.get(*key).is_some_and(|a| a.log_key == log_key));
         waiting.map(|key| Ticket(key.to_u64())).collect()
     }
 
     /// Unloads all coordinators, at shutdown.
     pub fn unload_all(&mut self, cx: &mut Context<'_>) {
-        for slot in self.by_log.keys().copied().collect::<Vec<_>>() {
-            self.unload(cx, slot);
+        for log_key in self.by_log.keys().copied().collect::<Vec<_>>() {
+            self.unload(cx, log_key);
         }
     }
 }

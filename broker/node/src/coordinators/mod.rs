@@ -67,7 +67,7 @@ const TIMERS_PER_TURN: usize = 2;
 
 /// One coordinator.
 struct Coordinator {
-    of: TopicPartition,
+    topic_partition: TopicPartition,
     /// Distinguishes this coordinator from earlier ones of the same log.
     incarnation: Incarnation,
     machine: Machine,
@@ -108,7 +108,7 @@ struct PendingCaller {
     shard: ShardId,
     caller: CoordinatorCaller,
     /// The coordinator's log.
-    slot: LogKey,
+    log_key: LogKey,
     /// A copy of the request, if it is a query whose answer waits for replicas.
     query: Option<Box<Event>>,
 }
@@ -116,7 +116,7 @@ struct PendingCaller {
 /// A share group's call that waits for results.
 struct GroupCall {
     /// The log and the incarnation of the group's coordinator.
-    slot: LogKey,
+    log_key: LogKey,
     incarnation: Incarnation,
     group_id: Arc<str>,
     outstanding: usize,
@@ -176,8 +176,8 @@ impl Coordinators {
     }
 
     /// Schedules the log's coordinator, if it has one, to be loaded at the end of the turn.
-    pub fn schedule_load(&mut self, slot: LogKey) {
-        self.opened.push(slot);
+    pub fn schedule_load(&mut self, log_key: LogKey) {
+        self.opened.push(log_key);
     }
 
     /// Advances the versions by which consumer groups notice that topics have changed.
@@ -196,51 +196,54 @@ impl Coordinators {
 
     /// A number that distinguishes the log's current coordinator from earlier ones. Returns `None`
     /// if the log has no coordinator.
-    pub fn incarnation_of(&self, slot: LogKey) -> Option<Incarnation> {
-        self.by_log.get(&slot).map(|coordinator| coordinator.incarnation)
+    pub fn incarnation_of(&self, log_key: LogKey) -> Option<Incarnation> {
+        self.by_log.get(&log_key).map(|coordinator| coordinator.incarnation)
     }
 
     /// Whether this coordinator has not been unloaded.
     pub fn is_running(&self, incarnation: Incarnation) -> bool {
-        self.incarnation_of(incarnation.slot) == Some(incarnation)
+        self.incarnation_of(incarnation.log_key) == Some(incarnation)
     }
 
     /// The kind of the log's coordinator. Returns `None` if the log has no coordinator.
-    fn kind_of(&self, slot: LogKey) -> Option<Kind> {
-        self.by_log.get(&slot).map(|coordinator| coordinator.machine.kind())
+    fn kind_of(&self, log_key: LogKey) -> Option<Kind> {
+        self.by_log.get(&log_key).map(|coordinator| coordinator.machine.kind())
     }
 
     /// Updates the memory count of a coordinator.
-    fn weigh(&mut self, slot: LogKey) {
-        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+    fn weigh(&mut self, log_key: LogKey) {
+        let Some(coordinator) = self.by_log.get_mut(&log_key) else { return };
         coordinator.charge.set(coordinator.machine.bytes());
     }
 
     /// Takes a coordinator out; says whether there was one.
-    fn remove(&mut self, slot: LogKey) -> bool {
-        self.set_deadline(slot, None);
-        self.by_log.remove(&slot).is_some()
+    fn remove(&mut self, log_key: LogKey) -> bool {
+        self.set_deadline(log_key, None);
+        self.by_log.remove(&log_key).is_some()
     }
 
-    fn set_deadline(&mut self, slot: LogKey, at: Option<i64>) {
-        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+    fn set_deadline(&mut self, log_key: LogKey, at: Option<i64>) {
+        let Some(coordinator) = self.by_log.get_mut(&log_key) else { return };
         let before = std::mem::replace(&mut coordinator.deadline_ms, at);
         if before != at {
             if let Some(before) = before {
-                self.deadlines.remove(&(before, slot));
+                self.deadlines.remove(&(before, log_key));
             }
             if let Some(at) = at {
-                self.deadlines.insert((at, slot));
+                self.deadlines.insert((at, log_key));
             }
         }
     }
 }
 
-/// Whether the coordinator in `slot` may write records. It overdraws a pool that producers or
+/// Whether the coordinator `log_key` may write records. It overdraws a pool that producers or
 /// consumers have filled, unless its own records pile up, as they do on a disk that hangs.
-fn may_append(cx: &mut Context<'_>, slot: LogKey) -> bool {
+fn may_append(cx: &mut Context<'_>, log_key: LogKey) -> bool {
     cx.make_room(ROOM_BYTES)
-        || cx.logs.get(slot).is_some_and(|it| it.partition.log.held_bytes() < 2 * ROOM_BYTES as u64)
+        || cx
+            .logs
+            .get(log_key)
+            .is_some_and(|it| it.partition.log.held_bytes() < 2 * ROOM_BYTES as u64)
 }
 
 fn clock(cx: &Context<'_>) -> Clock {
@@ -254,19 +257,19 @@ impl Coordinators {
         cx: &mut Context<'_>,
         from: ShardId,
         caller: CoordinatorCaller,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         subrequest: CoordinatorRequest,
     ) {
-        let slot = match self.find(cx, of) {
-            Ok(slot) => slot,
+        let log_key = match self.find(cx, topic_partition) {
+            Ok(log_key) => log_key,
             Err(code) => return cx.post(from, Message::Coordinated { caller, answer: Err(code) }),
         };
-        self.reload_if_stalled(cx, slot);
-        let pending = PendingCaller { shard: from, caller, slot, query: None };
+        self.reload_if_stalled(cx, log_key);
+        let pending = PendingCaller { shard: from, caller, log_key, query: None };
         let ticket = Ticket(self.callers.insert(pending).to_u64());
         match subrequest.event(ticket) {
             event if event.visits_everything() => self.lists.push_back((ticket, event)),
-            event => self.dispatch(cx, slot, ticket, event),
+            event => self.dispatch(cx, log_key, ticket, event),
         }
     }
 
@@ -276,11 +279,11 @@ impl Coordinators {
         while bytes < LISTED_BYTES_PER_TURN
             && let Some((ticket, event)) = self.lists.pop_front()
         {
-            if let Some(&PendingCaller { slot, .. }) =
+            if let Some(&PendingCaller { log_key, .. }) =
                 self.callers.get(CallerKey::from_u64(ticket.0))
             {
-                bytes += self.by_log.get(&slot).map_or(0, |it| it.machine.bytes());
-                self.dispatch(cx, slot, ticket, event);
+                bytes += self.by_log.get(&log_key).map_or(0, |it| it.machine.bytes());
+                self.dispatch(cx, log_key, ticket, event);
             }
         }
     }
@@ -295,20 +298,21 @@ impl Coordinators {
         for (ticket, event) in std::mem::take(&mut self.initialising) {
             // A coordinator that has ended meanwhile has answered all of its requests.
             if let Some(pending) = self.callers.get(CallerKey::from_u64(ticket.0)) {
-                self.dispatch(cx, pending.slot, ticket, event);
+                self.dispatch(cx, pending.log_key, ticket, event);
             }
         }
     }
 
-    fn dispatch(&mut self, cx: &mut Context<'_>, slot: LogKey, ticket: Ticket, event: Event) {
-        if !self.by_log.get(&slot).is_some_and(Coordinator::is_serving) {
-            return self.answer_while_loading(cx, slot, ticket, event);
+    fn dispatch(&mut self, cx: &mut Context<'_>, log_key: LogKey, ticket: Ticket, event: Event) {
+        if !self.by_log.get(&log_key).is_some_and(Coordinator::is_serving) {
+            return self.answer_while_loading(cx, log_key, ticket, event);
         }
-        if !may_append(cx, slot) {
+        if !may_append(cx, log_key) {
             return self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
         }
         self.keep_query(cx, ticket, &event);
-        let is_under_min_isr = cx.logs.get(slot).is_some_and(|it| it.partition.is_under_min_isr());
+        let is_under_min_isr =
+            cx.logs.get(log_key).is_some_and(|it| it.partition.is_under_min_isr());
         match event {
             // A commit's records would stall the log, and so the heartbeats of all its groups.
             Event::Group(group::Event::Commit(..) | group::Event::TxnCommit(..))
@@ -325,17 +329,17 @@ impl Coordinators {
                 self.initialising.push((ticket, event))
             }
             Event::Group(group::Event::TxnCommit(_, commit)) => {
-                self.verify_offsets(cx, slot, ticket, commit);
+                self.verify_offsets(cx, log_key, ticket, commit);
             }
-            event => self.decide_for(cx, slot, Some(ticket), |it, at| it.step(event, at)),
+            event => self.decide_for(cx, log_key, Some(ticket), |it, at| it.step(event, at)),
         }
     }
 
-    /// The slot of the log of a partition's coordinator. The coordinator may still be loading.
-    fn find(&self, cx: &Context<'_>, of: TopicPartition) -> Result<LogKey, ErrorCode> {
-        match cx.world.place(of) {
+    /// The key of the log of a partition's coordinator. The coordinator may still be loading.
+    fn find(&self, cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
+        match cx.world.place(topic_partition) {
             _ if cx.world.stopping => Err(ErrorCode::NotCoordinator),
-            Some(Place::Leader(slot)) if self.by_log.contains_key(&slot) => Ok(slot),
+            Some(Place::Leader(log_key)) if self.by_log.contains_key(&log_key) => Ok(log_key),
             Some(Place::Leader(_)) => Err(ErrorCode::NotCoordinator),
             Some(Place::Opening) => Err(ErrorCode::CoordinatorLoadInProgress),
             Some(Place::Failed) => Err(ErrorCode::CoordinatorNotAvailable),
@@ -358,35 +362,35 @@ impl Coordinators {
     fn decide(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
     ) {
-        self.decide_for(cx, slot, None, event);
+        self.decide_for(cx, log_key, None, event);
     }
 
     /// Like [`Coordinators::decide`], for a step that may have a request as its `cause`.
     fn decide_for(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         cause: Option<Ticket>,
         event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
     ) {
         let topics = self.topics(cx);
-        let coordinator = self.by_log.get_mut(&slot);
+        let coordinator = self.by_log.get_mut(&log_key);
         let serving = coordinator.filter(|coordinator| coordinator.is_serving());
         let Some(coordinator) = serving else { return };
         let producer_ids = &mut self.producer_ids;
         let context = StepContext {
             clock: clock(cx),
-            end_offset: cx.logs.get(slot).map_or(0, |it| it.partition.log.end_offset()),
+            end_offset: cx.logs.get(log_key).map_or(0, |it| it.partition.log.end_offset()),
             topics,
             new_uuid: &mut random_uuid,
             next_producer_id: &mut || producer_ids.take(),
         };
         let is_of_transactions = coordinator.machine.kind() == Kind::Transactions;
         self.memory.set_limit(cx.account.limit(Use::Coordinators));
-        let batch_bytes = cx.logs.get(slot).map_or(0, |it| it.partition.rules.message_bytes_max);
+        let batch_bytes = cx.logs.get(log_key).map_or(0, |it| it.partition.rules.message_bytes_max);
         coordinator.machine.limit_batches(batch_bytes.min(BATCH_BYTES_MAX / 2));
         let sources = cx.world.config_sources();
         let kind = coordinator.machine.kind();
@@ -395,40 +399,40 @@ impl Coordinators {
         let step = || (event(machine, context), machine.next_deadline_ms());
         let (decision, deadline) = match contain(step) {
             Ok(outcome) => outcome,
-            Err(why) => return self.panicked(cx, slot, cause, &why),
+            Err(why) => return self.panicked(cx, log_key, cause, &why),
         };
         // An overdue timer runs again in a later turn, not in this one.
         let deadline = deadline.map(|at| at.max(cx.core.steady_ms() + 1));
-        self.set_deadline(slot, deadline);
-        self.weigh(slot);
+        self.set_deadline(log_key, deadline);
+        self.weigh(log_key);
         self.report_refusal(cx);
         if is_of_transactions {
             self.producer_ids.refill(cx);
         }
-        self.carry_out(cx, slot, decision);
+        self.carry_out(cx, log_key, decision);
     }
 
-    fn carry_out(&mut self, cx: &mut Context<'_>, slot: LogKey, decision: Decision) {
+    fn carry_out(&mut self, cx: &mut Context<'_>, log_key: LogKey, decision: Decision) {
         let Decision { records, transactional, commands } = decision;
         let end = if records.is_empty() {
-            cx.logs.get(slot).map(|hosted| hosted.partition.log.end_offset())
+            cx.logs.get(log_key).map(|hosted| hosted.partition.log.end_offset())
         } else {
-            Self::append_decision(cx, slot, &records, transactional)
+            Self::append_decision(cx, log_key, &records, transactional)
         };
         let Some(end) = end else {
-            self.unload(cx, slot);
-            return self.schedule_load(slot);
+            self.unload(cx, log_key);
+            return self.schedule_load(log_key);
         };
-        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+        let Some(coordinator) = self.by_log.get_mut(&log_key) else { return };
         coordinator.held.push_back((end, commands));
-        self.progress(cx, slot);
+        self.progress(cx, log_key);
     }
 
     /// Appends a decision's records as one batch, and returns the new log end offset. Returns
     /// `None` if the batch was refused.
     fn append_decision(
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         records: &[(Vec<u8>, Option<Vec<u8>>)],
         transactional: Option<(i64, i16)>,
     ) -> Option<i64> {
@@ -448,11 +452,11 @@ impl Coordinators {
         let bytes = builder.finish();
         cx.make_room(bytes.len() + ROOM_BYTES);
         let (batch, _) = Batch::parse(&bytes).expect("it was just built");
-        let partition = &mut cx.logs.get_mut(slot)?.partition;
+        let partition = &mut cx.logs.get_mut(log_key)?.partition;
         let mut memory = PoolMemory(cx.core.pool());
         match partition.append_as_coordinator(now_ms, &mut memory, &batch) {
             Ok(appended) => {
-                cx.logs.touch(slot);
+                cx.logs.touch(log_key);
                 Some(appended.last_offset + 1)
             }
             Err(code) => {
@@ -468,15 +472,15 @@ impl Coordinators {
     }
 
     /// Runs the commands whose records have become durable.
-    pub fn progress(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        self.finish_pruning(cx, slot);
+    pub fn progress(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        self.finish_pruning(cx, log_key);
         loop {
-            let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+            let Some(coordinator) = self.by_log.get_mut(&log_key) else { return };
 
             if !coordinator.is_serving() {
-                return self.read_on(cx, slot);
+                return self.read_on(cx, log_key);
             }
-            let Some(hosted) = cx.logs.get(slot) else { return };
+            let Some(hosted) = cx.logs.get(log_key) else { return };
             let durable = hosted.partition.high_watermark();
             if coordinator.held.front().is_none_or(|(end, _)| *end > durable) {
                 return;
@@ -484,21 +488,21 @@ impl Coordinators {
             let Some((_, commands)) = coordinator.held.pop_front() else { return };
 
             for command in commands {
-                self.run_command(cx, slot, command);
+                self.run_command(cx, log_key, command);
             }
         }
     }
 
-    fn run_command(&mut self, cx: &mut Context<'_>, slot: LogKey, command: Command) {
+    fn run_command(&mut self, cx: &mut Context<'_>, log_key: LogKey, command: Command) {
         match command {
-            Command::CreateTopics(it) => cx.emit(event::Event::CreateTopics(slot, Box::new(it))),
+            Command::CreateTopics(it) => cx.emit(event::Event::CreateTopics(log_key, Box::new(it))),
             Command::Reply { to, answer } => self.answer_caller(cx, to, Ok(answer)),
             Command::WriteMarkers(markers) => {
-                let Some(incarnation) = self.incarnation_of(slot) else { return };
+                let Some(incarnation) = self.incarnation_of(log_key) else { return };
                 cx.emit(event::Event::WriteMarkers(incarnation, markers));
             }
-            Command::CallState(call) => self.call_state(cx, slot, call),
-            Command::Prune(before) => self.begin_pruning(cx, slot, before),
+            Command::CallState(call) => self.call_state(cx, log_key, call),
+            Command::Prune(before) => self.begin_pruning(cx, log_key, before),
         }
     }
 
@@ -517,13 +521,13 @@ impl Coordinators {
 
     /// Tells a group coordinator that a marker in its log has committed or aborted a transaction's
     /// offsets.
-    pub fn marker_appended(&mut self, cx: &mut Context<'_>, slot: LogKey, marker: &Marker) {
-        let Some(kind) = self.kind_of(slot) else { return };
+    pub fn marker_appended(&mut self, cx: &mut Context<'_>, log_key: LogKey, marker: &Marker) {
+        let Some(kind) = self.kind_of(log_key) else { return };
         if kind == Kind::Groups {
             let Marker { producer_id, producer_epoch, committed, .. } = *marker;
             let event = group::Event::EndTransaction { producer_id, producer_epoch, committed };
             let event = Event::Group(event);
-            self.decide(cx, slot, |machine, context| machine.step(event, context));
+            self.decide(cx, log_key, |machine, context| machine.step(event, context));
         }
     }
 
@@ -535,7 +539,7 @@ impl Coordinators {
         markers: Markers,
         answers: Answers,
     ) {
-        let slot = incarnation.slot;
+        let log_key = incarnation.log_key;
         let Markers { producer_id, producer_epoch, coordinator_epoch, .. } = markers;
         if !self.is_running(incarnation) {
             // The coordinator was reloaded meanwhile, and its successor sends the markers again.
@@ -553,7 +557,7 @@ impl Coordinators {
                 result: error.unwrap_or(ErrorCode::None),
             });
             let event = Event::Transaction(event);
-            self.decide(cx, slot, |machine, context| machine.step(event, context));
+            self.decide(cx, log_key, |machine, context| machine.step(event, context));
         }
     }
 
@@ -561,14 +565,14 @@ impl Coordinators {
     pub fn timer(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
         for _ in 0..TIMERS_PER_TURN {
-            let Some(&(_, slot)) = self.deadlines.first().filter(|(at, _)| *at <= now_ms) else {
+            let Some(&(_, log_key)) = self.deadlines.first().filter(|(at, _)| *at <= now_ms) else {
                 return;
             };
-            if !may_append(cx, slot) {
-                self.set_deadline(slot, Some(now_ms + 100));
+            if !may_append(cx, log_key) {
+                self.set_deadline(log_key, Some(now_ms + 100));
                 continue;
             }
-            self.decide(cx, slot, |machine, context| machine.timer(context));
+            self.decide(cx, log_key, |machine, context| machine.timer(context));
         }
     }
 
@@ -582,8 +586,8 @@ impl Coordinators {
     /// Tells the coordinators that topics were deleted.
     pub fn topics_deleted(&mut self, cx: &mut Context<'_>, topics: &[Arc<TopicName>]) {
         let serving = self.by_log.iter().filter(|(_, it)| it.is_serving());
-        let slots: Vec<_> = serving.map(|(slot, it)| (*slot, it.machine.kind())).collect();
-        for (slot, kind) in slots {
+        let log_keys: Vec<_> = serving.map(|(log_key, it)| (*log_key, it.machine.kind())).collect();
+        for (log_key, kind) in log_keys {
             let names = topics.iter().map(|topic| (topic.name.to_string(), topic.id));
             let event = match kind {
                 Kind::Groups => Event::Group(group::Event::TopicsDeleted(
@@ -594,7 +598,7 @@ impl Coordinators {
                 }),
                 Kind::Shares => Event::SharedTopicsDeleted(topics.iter().map(|it| it.id).collect()),
             };
-            self.decide(cx, slot, |machine, context| machine.step(event, context));
+            self.decide(cx, log_key, |machine, context| machine.step(event, context));
         }
     }
 }

@@ -23,7 +23,7 @@ const ABORTABLE_SINCE: i16 = 4;
 
 /// A commit that waits for its transaction's coordinator.
 pub(super) struct Verification {
-    slot: LogKey,
+    log_key: LogKey,
     ticket: Ticket,
     commit: group::TxnCommit,
     producer: (i64, i16),
@@ -36,7 +36,7 @@ impl Coordinators {
     pub fn verify_offsets(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         ticket: Ticket,
         commit: group::TxnCommit,
     ) {
@@ -45,11 +45,11 @@ impl Coordinators {
         let claim = cx.world.claim(&request.transactional_id);
         let begun = cx
             .logs
-            .get_mut(slot)
+            .get_mut(log_key)
             .map(|it| it.partition.begin_offsets_verification(producer.0, producer.1, claim));
         let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
             Ok(Some(guard)) => guard,
-            Ok(None) => return self.decide_offsets(cx, slot, ticket, commit),
+            Ok(None) => return self.decide_offsets(cx, log_key, ticket, commit),
             Err(code) => {
                 if code == ErrorCode::CoordinatorLoadInProgress {
                     let whom = format_args!("the transactions of the group {}", request.group_id);
@@ -61,7 +61,7 @@ impl Coordinators {
         let transactional_id = request.transactional_id.clone();
         let partition = cx.world.offsets_partition_of(&request.group_id);
         let partitions = vec![(Kind::Groups.topic().to_string(), partition)];
-        let waiting = Verification { slot, ticket, commit, producer, guard };
+        let waiting = Verification { log_key, ticket, commit, producer, guard };
         let caller = CoordinatorCaller::OffsetCommit(self.verifying.insert(waiting));
         let add = version >= ADDS_SINCE;
         cx.verify_transaction(event::Verification {
@@ -81,15 +81,15 @@ impl Coordinators {
         answer: Result<Answer, ErrorCode>,
     ) {
         let Some(waiting) = self.verifying.remove(key) else { return };
-        let Verification { slot, ticket, commit, producer, guard } = waiting;
+        let Verification { log_key, ticket, commit, producer, guard } = waiting;
         if self.callers.get(CallerKey::from_u64(ticket.0)).is_none() {
             // The coordinator was unloaded meanwhile, and the client has already got an error.
             return;
         }
         match verified(answer, commit.version)
-            .and_then(|()| self.check_offsets_verification(cx, slot, producer, guard))
+            .and_then(|()| self.check_offsets_verification(cx, log_key, producer, guard))
         {
-            Ok(()) => self.decide_offsets(cx, slot, ticket, commit),
+            Ok(()) => self.decide_offsets(cx, log_key, ticket, commit),
             Err(code) => self.answer_caller(cx, ticket, Err(code)),
         }
     }
@@ -97,25 +97,25 @@ impl Coordinators {
     fn decide_offsets(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         ticket: Ticket,
         commit: group::TxnCommit,
     ) {
         let event = Event::Group(group::Event::TxnCommit(ticket, commit));
-        self.decide_for(cx, slot, Some(ticket), |machine, context| machine.step(event, context));
+        self.decide_for(cx, log_key, Some(ticket), |machine, context| machine.step(event, context));
     }
 
     fn check_offsets_verification(
         &self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         producer: (i64, i16),
         guard: Guard,
     ) -> Result<(), ErrorCode> {
-        if cx.must_settle_first(slot, producer.0, producer.1) {
+        if cx.must_settle_first(log_key, producer.0, producer.1) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        let hosted = cx.logs.get_mut(slot).ok_or(ErrorCode::NotCoordinator)?;
+        let hosted = cx.logs.get_mut(log_key).ok_or(ErrorCode::NotCoordinator)?;
         if hosted.partition.is_under_min_isr() {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }

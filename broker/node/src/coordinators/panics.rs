@@ -17,9 +17,9 @@ use crate::context::Context;
 const AFTER_REQUEST_MS: i64 = 1000;
 
 /// Logs and counts a panic in the coordinator of a log.
-pub(super) fn report(cx: &mut Context<'_>, slot: LogKey, panic: &Panic) {
+pub(super) fn report(cx: &mut Context<'_>, log_key: LogKey, panic: &Panic) {
     cx.counters.internal_errors.add(cx.core.steady_ms());
-    let dir = cx.logs.get(slot).map(|it| it.partition.log.dir().display().to_string());
+    let dir = cx.logs.get(log_key).map(|it| it.partition.log.dir().display().to_string());
     let why = &panic.message;
     tracing::error!(partition = dir, why, "internal error in a coordinator. Please report this");
 }
@@ -30,17 +30,17 @@ impl Coordinators {
     pub(super) fn panicked(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         cause: Option<Ticket>,
         panic: &Panic,
     ) {
-        report(cx, slot, panic);
+        report(cx, log_key, panic);
         if let Some(ticket) = cause {
             self.answer_caller(cx, ticket, Err(ErrorCode::UnknownServerError));
         }
-        self.unload(cx, slot);
+        self.unload(cx, log_key);
         // A load or a timer will probably panic again.
         let pause_ms = if cause.is_some() { AFTER_REQUEST_MS } else { RELOAD_MS };
-        self.unread.push((cx.core.steady_ms() + pause_ms, slot));
+        self.unread.push((cx.core.steady_ms() + pause_ms, log_key));
     }
 }

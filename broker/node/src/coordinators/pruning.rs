@@ -21,24 +21,24 @@ pub(super) struct Pruning {
 
 impl Coordinators {
     /// Flushes the log, so that the records below `before` can be pruned.
-    pub(super) fn begin_pruning(&mut self, cx: &mut Context<'_>, slot: LogKey, before: i64) {
-        if let Some(coordinator) = self.by_log.get_mut(&slot)
-            && let Some(hosted) = cx.logs.get_mut(slot)
+    pub(super) fn begin_pruning(&mut self, cx: &mut Context<'_>, log_key: LogKey, before: i64) {
+        if let Some(coordinator) = self.by_log.get_mut(&log_key)
+            && let Some(hosted) = cx.logs.get_mut(log_key)
             && hosted.partition.log.log_start_offset() < before
         {
             let log = &mut hosted.partition.log;
             log.flush();
             // An earlier pruning keeps its place, or slow flushes would put both off for ever.
             coordinator.pruning.get_or_insert(Pruning { before, flush_end: log.end_offset() });
-            cx.logs.touch(slot);
+            cx.logs.touch(log_key);
         }
     }
 
     /// Prunes the log if the flush has ended. A failure leaves that to the next round.
-    pub(super) fn finish_pruning(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        if let Some(coordinator) = self.by_log.get_mut(&slot)
+    pub(super) fn finish_pruning(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        if let Some(coordinator) = self.by_log.get_mut(&log_key)
             && let Some(Pruning { before, flush_end }) = coordinator.pruning
-            && let Some(hosted) = cx.logs.get_mut(slot)
+            && let Some(hosted) = cx.logs.get_mut(log_key)
             && flush_end <= hosted.partition.log.flushed_offset()
         {
             coordinator.pruning = None;
@@ -46,8 +46,8 @@ impl Coordinators {
             let old_start = hosted.partition.log.log_start_offset();
             if let Ok(start) = hosted.partition.delete_records(before, &mut advanced) {
                 cx.counters.share_state.pruned_records += start.abs_diff(old_start);
-                cx.emit(Event::Advanced(slot, advanced));
-                cx.logs.touch(slot);
+                cx.emit(Event::Advanced(log_key, advanced));
+                cx.logs.touch(log_key);
             }
         }
     }

@@ -103,11 +103,14 @@ impl ShareStateCalls {
         let key = key.clone();
         let request = request.clone();
         let expires_at = *expires_at;
-        let of = cx.world.coordinator_of(Kind::Shares, &key);
-        if of.is_err() {
+        let topic_partition = cx.world.coordinator_of(Kind::Shares, &key);
+        if topic_partition.is_err() {
             self.create_topic(cx);
         }
-        match of.ok().and_then(|of| cx.world.remote_leader(of)) {
+        match topic_partition
+            .ok()
+            .and_then(|topic_partition| cx.world.remote_leader(topic_partition))
+        {
             Some(broker) => {
                 let expires_at = if is_ordered(&request) {
                     expires_at.min(cx.core.now() + ORDERED_WAIT)
@@ -119,7 +122,11 @@ impl ShareStateCalls {
             }
             None => {
                 let caller = CoordinatorCaller::ShareState(call);
-                cx.call_coordinator(caller, of, CoordinatorRequest::Share(key, request));
+                cx.call_coordinator(
+                    caller,
+                    topic_partition,
+                    CoordinatorRequest::Share(key, request),
+                );
             }
         }
     }

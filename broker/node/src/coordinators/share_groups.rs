@@ -14,11 +14,11 @@ use crate::message::event;
 use crate::message::event::StateCaller;
 
 impl Coordinators {
-    pub(super) fn call_state(&mut self, cx: &mut Context<'_>, slot: LogKey, call: StateCall) {
-        let Some(incarnation) = self.incarnation_of(slot) else { return };
+    pub(super) fn call_state(&mut self, cx: &mut Context<'_>, log_key: LogKey, call: StateCall) {
+        let Some(incarnation) = self.incarnation_of(log_key) else { return };
         let StateCall { group, requests } = call;
         let call = self.group_calls.insert(GroupCall {
-            slot,
+            log_key,
             incarnation,
             group_id: group.clone(),
             outstanding: requests.len(),
@@ -52,7 +52,7 @@ impl Coordinators {
             return;
         }
         let Some(call) = self.group_calls.remove(key) else { return };
-        let GroupCall { slot, incarnation, group_id, results, .. } = call;
+        let GroupCall { log_key, incarnation, group_id, results, .. } = call;
         if !self.is_running(incarnation) {
             // The coordinator was reloaded meanwhile, and its log says what is unfinished.
             return;
@@ -68,6 +68,6 @@ impl Coordinators {
             );
         }
         let event = group::Event::Share(share::Event::StateAnswered { group_id, results });
-        self.decide(cx, slot, |machine, context| machine.step(Event::Group(event), context));
+        self.decide(cx, log_key, |machine, context| machine.step(Event::Group(event), context));
     }
 }

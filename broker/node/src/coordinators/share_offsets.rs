@@ -119,10 +119,10 @@ impl ShareOffsetCalls {
         });
         for (at, (group_id, wanted)) in groups.into_iter().enumerate() {
             match wanted {
-                Ok(Wanted::All(of)) => {
+                Ok(Wanted::All(topic_partition)) => {
                     let request = share::Initialized { group_id };
                     let caller = CoordinatorCaller::ShareOffsets(key, at);
-                    cx.call_coordinator(caller, Ok(of), request.untyped());
+                    cx.call_coordinator(caller, Ok(topic_partition), request.untyped());
                 }
                 Ok(Wanted::These(partitions)) => self.read_states(cx, key, at, Ok(partitions)),
                 Err(code) => self.read_states(cx, key, at, Err(code)),
@@ -171,9 +171,9 @@ impl ShareOffsetCalls {
                         continue;
                     }
                     call.outstanding += 1;
-                    let of = ShareKey { group: call.ids[at].clone(), topic, partition };
+                    let share = ShareKey { group: call.ids[at].clone(), topic, partition };
                     let caller = StateCaller::Offsets(key, at, entry);
-                    cx.emit(Event::AskShareState(caller, of, StateRequest::Summary));
+                    cx.emit(Event::AskShareState(caller, share, StateRequest::Summary));
                 }
                 let start_offset = NO_START_OFFSET;
                 let lag = Ok(-1);

@@ -37,8 +37,9 @@ pub(super) struct Unreplicated {
 
 impl Coordinators {
     /// Whether a coordinator's log has records that are not going to be committed soon.
-    fn is_stalled(&self, cx: &Context<'_>, slot: LogKey) -> bool {
-        let Some((coordinator, hosted)) = self.by_log.get(&slot).zip(cx.logs.get(slot)) else {
+    fn is_stalled(&self, cx: &Context<'_>, log_key: LogKey) -> bool {
+        let Some((coordinator, hosted)) = self.by_log.get(&log_key).zip(cx.logs.get(log_key))
+        else {
             return false;
         };
         let committed = hosted.partition.high_watermark();
@@ -51,8 +52,9 @@ impl Coordinators {
 
     /// Starts a timeout for the records that wait for replicas, unless one runs for older records.
     /// Without a controller, dead followers stay in the ISR, so only this timeout ends the wait.
-    pub(super) fn watch_replication(&mut self, cx: &Context<'_>, slot: LogKey) {
-        let Some((coordinator, hosted)) = self.by_log.get_mut(&slot).zip(cx.logs.get(slot)) else {
+    pub(super) fn watch_replication(&mut self, cx: &Context<'_>, log_key: LogKey) {
+        let Some((coordinator, hosted)) = self.by_log.get_mut(&log_key).zip(cx.logs.get(log_key))
+        else {
             return;
         };
         let committed = hosted.partition.high_watermark();
@@ -71,16 +73,18 @@ impl Coordinators {
     }
 
     /// If the log is stalled, reloads the committed state and answers all waiting requests.
-    pub(super) fn reload_if_stalled(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        let Some(coordinator) = self.by_log.get(&slot).filter(|it| it.is_serving()) else { return };
-        if cx.world.stopping || !self.is_stalled(cx, slot) {
+    pub(super) fn reload_if_stalled(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(coordinator) = self.by_log.get(&log_key).filter(|it| it.is_serving()) else {
+            return;
+        };
+        if cx.world.stopping || !self.is_stalled(cx, log_key) {
             return;
         }
         let unreplicated = coordinator.unreplicated;
-        let waiting = self.waiting_for(slot);
-        self.remove(slot);
-        self.load(cx, slot);
-        if let Some(coordinator) = self.by_log.get_mut(&slot) {
+        let waiting = self.waiting_for(log_key);
+        self.remove(log_key);
+        self.load(cx, log_key);
+        if let Some(coordinator) = self.by_log.get_mut(&log_key) {
             coordinator.unreplicated = unreplicated;
         }
         for ticket in waiting {
@@ -89,7 +93,7 @@ impl Coordinators {
                 continue;
             };
             match pending.query.take() {
-                Some(query) => self.answer_while_loading(cx, slot, ticket, *query),
+                Some(query) => self.answer_while_loading(cx, log_key, ticket, *query),
                 None => self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable)),
             }
         }
@@ -100,7 +104,7 @@ impl Coordinators {
     pub(super) fn keep_query(&mut self, cx: &Context<'_>, ticket: Ticket, event: &Event) {
         if event.query().is_some()
             && let Some(pending) = self.callers.get_mut(CallerKey::from_u64(ticket.0))
-            && let Some(hosted) = cx.logs.get(pending.slot)
+            && let Some(hosted) = cx.logs.get(pending.log_key)
             && hosted.partition.high_watermark() < hosted.partition.log.end_offset()
             && !hosted.partition.followers().is_empty()
         {
@@ -112,26 +116,26 @@ impl Coordinators {
     pub(super) fn answer_while_loading(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         ticket: Ticket,
         event: Event,
     ) {
-        match contain(|| self.ask_committed_state(cx, slot, event)) {
+        match contain(|| self.ask_committed_state(cx, log_key, event)) {
             Ok(answer) => self.answer_caller(cx, ticket, answer),
-            Err(why) => self.panicked(cx, slot, Some(ticket), &why),
+            Err(why) => self.panicked(cx, log_key, Some(ticket), &why),
         }
     }
 
     fn ask_committed_state(
         &mut self,
         cx: &Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         event: Event,
     ) -> Result<Answer, ErrorCode> {
-        let is_stalled = self.is_stalled(cx, slot);
+        let is_stalled = self.is_stalled(cx, log_key);
         let topics = self.topics(cx);
-        let partition = &cx.logs.get(slot).ok_or(ErrorCode::NotCoordinator)?.partition;
-        let coordinator = self.by_log.get_mut(&slot).ok_or(ErrorCode::NotCoordinator)?;
+        let partition = &cx.logs.get(log_key).ok_or(ErrorCode::NotCoordinator)?.partition;
+        let coordinator = self.by_log.get_mut(&log_key).ok_or(ErrorCode::NotCoordinator)?;
         let read =
             coordinator.reader.as_ref().map(|it| it.next.max(partition.log.log_start_offset()));
         if !is_stalled || read < Some(partition.high_watermark()) {

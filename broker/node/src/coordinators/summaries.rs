@@ -46,20 +46,20 @@ impl Coordinators {
         let placement = cx.shared.cluster.placement.clone();
         let mut page = GroupPage { groups: Vec::new(), next: None, image, placement };
         let mut entries = 0;
-        let first = after.map_or(Bound::Unbounded, |(slot, _)| Bound::Included(*slot));
-        for (slot, coordinator) in self.by_log.range((first, Bound::Unbounded)) {
+        let first = after.map_or(Bound::Unbounded, |(log_key, _)| Bound::Included(*log_key));
+        for (log_key, coordinator) in self.by_log.range((first, Bound::Unbounded)) {
             if !coordinator.is_serving() {
                 continue;
             }
             let Some(groups) = coordinator.machine.groups() else { continue };
-            let after = after.filter(|(at, _)| at == slot).map(|(_, id)| &**id);
+            let after = after.filter(|(at, _)| at == log_key).map(|(_, id)| &**id);
             let topics = self.topics(cx);
             let now_ms = cx.core.steady_ms();
             let copied = contain(|| {
                 for group in groups.summaries(now_ms, after, &topics) {
                     let offsets: usize = group.topics.iter().map(|topic| topic.offsets.len()).sum();
                     entries += 1 + group.members + offsets + group.share_partitions.len();
-                    page.next = (entries >= PAGE_ENTRIES).then(|| (*slot, group.id.clone()));
+                    page.next = (entries >= PAGE_ENTRIES).then(|| (*log_key, group.id.clone()));
                     page.groups.push(group);
                     if page.next.is_some() {
                         break;
@@ -67,7 +67,7 @@ impl Coordinators {
                 }
             });
             if let Err(why) = copied {
-                panics::report(cx, *slot, &why);
+                panics::report(cx, *log_key, &why);
             } else if page.next.is_some() {
                 break;
             }

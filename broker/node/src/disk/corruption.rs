@@ -16,8 +16,8 @@ const PLACES_MAX: usize = 1024;
 pub struct Corruptions(BTreeSet<(LogKey, i64, u64)>);
 
 impl Corruptions {
-    /// A read of the log in `slot` has failed with `error`, which need not mean damage.
-    pub fn report(&mut self, cx: &mut Context<'_>, slot: LogKey, error: &ReadError) {
+    /// A read of the log `log_key` has failed with `error`, which need not mean damage.
+    pub fn report(&mut self, cx: &mut Context<'_>, log_key: LogKey, error: &ReadError) {
         let (base_offset, position, bytes, what) = match *error {
             ReadError::Corrupt { base_offset, position } => {
                 (base_offset, position, format!("{position}.."), "no valid batch at this position")
@@ -28,7 +28,7 @@ impl Corruptions {
             _ => return,
         };
         cx.counters.faults.corrupt_reads += 1;
-        let place = (slot, base_offset, position);
+        let place = (log_key, base_offset, position);
         let is_news = if self.0.len() < PLACES_MAX {
             self.0.insert(place)
         } else {
@@ -37,8 +37,8 @@ impl Corruptions {
         if !is_news {
             return;
         }
-        let Some(hosted) = cx.logs.get(slot) else { return };
-        let dir = cx.log_dir(slot).data.path(hosted.partition.log.dir());
+        let Some(hosted) = cx.logs.get(log_key) else { return };
+        let dir = cx.log_dir(log_key).data.path(hosted.partition.log.dir());
         let file = format!("{}/{base_offset:020}.log", dir.display());
         tracing::error!(
             file,

@@ -57,7 +57,7 @@ impl DiskReader {
     pub fn start_read(&mut self, cx: &mut Context<'_>, read: ColdRead) {
         let Some(read) = self.share(cx, read) else { return };
         cx.disk.read_at = Some(cx.core.now());
-        if let Some(hosted) = cx.logs.get_mut(read.slot) {
+        if let Some(hosted) = cx.logs.get_mut(read.log_key) {
             hosted.read_at = cx.disk.read_at;
         }
         match &read.plan {
@@ -67,7 +67,7 @@ impl DiskReader {
             }
             ReadPlan::Disk(_) => {
                 let is_free = class_of(&read) == Class::Read
-                    && cx.disk.dirs[cx.logs.dir_of(read.slot)]
+                    && cx.disk.dirs[cx.logs.dir_of(read.log_key)]
                         .scheduler
                         .is_free(cx.core.now(), Class::Read);
                 self.read_on_ring(cx, read, is_free);
@@ -86,12 +86,12 @@ impl DiskReader {
 
     fn read_on_ring(&mut self, cx: &mut Context<'_>, mut read: ColdRead, has_turn: bool) {
         let ReadPlan::Disk(mut plan) = read.plan.clone() else { unreachable!("it needs the disk") };
-        let Some(hosted) = cx.logs.get(read.slot) else {
+        let Some(hosted) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
-        let Some(file) = read_handle(cx, read.slot, plan.file) else {
+        let Some(file) = read_handle(cx, read.log_key, plan.file) else {
             let path = hosted.partition.log.dir().join(&plan.path);
-            let data = cx.log_dir(read.slot).data.clone();
+            let data = cx.log_dir(read.log_key).data.clone();
             let io = cx.shared.config.io;
             let id = plan.file;
             let job =
@@ -128,7 +128,7 @@ impl DiskReader {
     ) {
         let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.read_clock());
         let class = if let ReadOwner::Request(read) = &by { class_of(read) } else { Class::Read };
-        let ticket = cx.disk.dirs[cx.logs.dir_of(by.slot())].scheduler.begin(
+        let ticket = cx.disk.dirs[cx.logs.dir_of(by.log_key())].scheduler.begin(
             cx.core.now(),
             class,
             plan.bytes,
@@ -142,11 +142,11 @@ impl DiskReader {
     }
 
     fn read_index(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: IndexPlan) {
-        let Some(hosted) = cx.logs.get(read.slot) else {
+        let Some(hosted) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let dir = hosted.partition.log.dir().to_path_buf();
-        let data = cx.log_dir(read.slot).data.clone();
+        let data = cx.log_dir(read.log_key).data.clone();
         let job = move || {
             // A missing or unreadable index counts as empty, and the log then scans the segment
             // instead.
@@ -165,11 +165,11 @@ impl DiskReader {
         if !cx.account.has_room(Use::LargeReads, plan.bytes) || !caches::may_read(cx, plan.bytes) {
             return end_read(cx, read.purpose, Ok(Vec::new()));
         }
-        let Some(hosted) = cx.logs.get(read.slot) else {
+        let Some(hosted) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let path = hosted.partition.log.dir().join(&plan.path);
-        let data = cx.log_dir(read.slot).data.clone();
+        let data = cx.log_dir(read.log_key).data.clone();
         let charge = cx.account.charge(Use::LargeReads, plan.bytes);
         let job = move || {
             let mut bytes = vec![0; plan.bytes];
@@ -192,7 +192,7 @@ impl DiskReader {
         if let BlockingRead::Searched(found) = result {
             return self.batch_searched(cx, read, found);
         }
-        let Some(hosted) = cx.logs.get_mut(read.slot) else {
+        let Some(hosted) = cx.logs.get_mut(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         match result {
@@ -210,14 +210,14 @@ impl DiskReader {
             BlockingRead::File(id, Ok(file)) => {
                 cx.disk.handles.keep_reader(
                     cx.core.now(),
-                    Segment { slot: read.slot, file: id },
+                    Segment { log_key: read.log_key, file: id },
                     file,
                 );
                 self.start_read(cx, read);
             }
             BlockingRead::Index(id, Ok((index, timeindex))) => {
                 hosted.partition.log.load_index(id, &index, &timeindex);
-                caches::index_loaded(cx, read.slot, index.len() + timeindex.len());
+                caches::index_loaded(cx, read.log_key, index.len() + timeindex.len());
                 self.read_again(cx, read);
             }
             BlockingRead::Large(plan, Ok(bytes), _) => self.on_large_read(cx, read, &plan, &bytes),
@@ -230,14 +230,15 @@ impl DiskReader {
     }
 
     pub fn read_failed(&mut self, cx: &mut Context<'_>, read: &ColdRead, error: &io::Error) {
-        let is_retired =
-            read.file().is_some_and(|file| cx.logs.is_retired(Segment { slot: read.slot, file }));
+        let is_retired = read
+            .file()
+            .is_some_and(|file| cx.logs.is_retired(Segment { log_key: read.log_key, file }));
         if error.kind() == io::ErrorKind::NotFound && is_retired {
             // The segment was deleted after the read was planned, so ask the log for a new plan.
             return self.read_again(cx, read.clone());
         }
         if cx.log_limiter.allow() {
-            let dir = cx.logs.get(read.slot).map(|h| h.partition.log.dir().to_path_buf());
+            let dir = cx.logs.get(read.log_key).map(|h| h.partition.log.dir().to_path_buf());
             tracing::error!(partition = ?dir, %error, "a read failed");
         }
         end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
@@ -246,7 +247,7 @@ impl DiskReader {
     /// Handles the bytes of [`DiskReader::read_large`]. They are not cached, because the kernel has
     /// read them through its page cache.
     fn on_large_read(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: &DiskPlan, raw: &[u8]) {
-        let Some(hosted) = cx.logs.get(read.slot) else {
+        let Some(hosted) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let Some((from, upto, bytes_max)) = read.purpose.range() else {
@@ -271,10 +272,10 @@ impl DiskReader {
             ReadError::Continue { from } => cx.emit(Event::Gap(read, from)),
             ReadError::Stale => self.read_again(cx, read),
             error => {
-                self.corruptions.report(cx, read.slot, &error);
+                self.corruptions.report(cx, read.log_key, &error);
                 match (read_error(error), read.purpose.range()) {
                     (ErrorCode::CorruptMessage, Some((from, ..))) => {
-                        cx.emit(Event::Damaged(read.slot, from, read.purpose))
+                        cx.emit(Event::Damaged(read.log_key, from, read.purpose))
                     }
                     (code, _) => end_read(cx, read.purpose, Err(code)),
                 }
@@ -314,7 +315,7 @@ impl DiskReader {
         let Some((from, upto, bytes_max)) = read.purpose.range() else {
             return cx.emit(Event::Search(read));
         };
-        let Some(hosted) = cx.logs.get(read.slot) else {
+        let Some(hosted) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         match hosted.partition.log.read(from, upto, bytes_max, true) {
@@ -341,9 +342,9 @@ fn class_of(read: &ColdRead) -> Class {
 }
 
 /// A handle to read that segment with, if one is open.
-fn read_handle(cx: &Context<'_>, slot: LogKey, id: FileId) -> Option<File> {
-    let writing = cx.logs.get(slot)?.file(id);
-    writing.or(cx.disk.handles.reader(Segment { slot, file: id })).cloned()
+fn read_handle(cx: &Context<'_>, log_key: LogKey, id: FileId) -> Option<File> {
+    let writing = cx.logs.get(log_key)?.file(id);
+    writing.or(cx.disk.handles.reader(Segment { log_key, file: id })).cloned()
 }
 
 fn read_blocking(
@@ -351,7 +352,7 @@ fn read_blocking(
     read: ColdRead,
     job: impl FnOnce() -> BlockingRead + Send + 'static,
 ) {
-    cx.spawn(cx.logs.dir_of(read.slot), Queue::Ordered, move || Completion::Read(read, job()));
+    cx.spawn(cx.logs.dir_of(read.log_key), Queue::Ordered, move || Completion::Read(read, job()));
 }
 
 fn end_read(cx: &mut Context<'_>, purpose: ReadFor, slices: Result<Vec<Slice>, ErrorCode>) {

@@ -106,20 +106,20 @@ fn settle(cx: &mut Context<'_>, dir: DirIndex) {
     if account.is_settled() {
         return;
     }
-    let log = |slot| cx.logs.get(slot).filter(|it| it.dir == dir).map(|it| &it.partition.log);
+    let log = |log_key| cx.logs.get(log_key).filter(|it| it.dir == dir).map(|it| &it.partition.log);
     let unwritten = cx.logs.keys().filter_map(log).map(|log| log.unwritten_bytes()).sum();
-    account.preallocations.retain(|it| log(it.slot).is_some_and(|log| log.is_in_flight(it.id)));
+    account.preallocations.retain(|it| log(it.log_key).is_some_and(|log| log.is_in_flight(it.id)));
     account.settle(&cx.shared.dirs.open[dir].space, unwritten);
 }
 
 /// Charges the space that `op` preallocates, if any. Returns false if there is not enough space.
-pub fn may_preallocate(cx: &mut Context<'_>, slot: LogKey, op: &DiskOp<LogWrite>) -> bool {
+pub fn may_preallocate(cx: &mut Context<'_>, log_key: LogKey, op: &DiskOp<LogWrite>) -> bool {
     let bytes = match op.kind {
         DiskKind::Create { size, .. } => size,
         DiskKind::Allocate { from, to } => to - from,
         _ => return true,
     };
-    let wanted = Preallocation { slot, id: op.id, bytes };
-    let space = &cx.log_dir(slot).space;
-    cx.disk.dirs[cx.logs.dir_of(slot)].space.preallocate(space, wanted, PREALLOCATION_KEEP_BYTES)
+    let wanted = Preallocation { log_key, id: op.id, bytes };
+    let space = &cx.log_dir(log_key).space;
+    cx.disk.dirs[cx.logs.dir_of(log_key)].space.preallocate(space, wanted, PREALLOCATION_KEEP_BYTES)
 }

@@ -50,33 +50,33 @@ pub struct DiskWriter {
 
 impl DiskWriter {
     /// Submits a log's pending disk operations, at once or through the scheduler's queue.
-    pub fn commit(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    pub fn commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let log = &hosted.partition.log;
         let now = cx.core.now();
         let class = if log.is_write_behind() { Class::Behind } else { Class::Commit };
         // Producers wait for a new segment's file, and for a busy log that has no journal.
         let is_urgent = || log.awaits_file() || (class == Class::Commit && log.ops_in_flight() > 0);
         if !log.has_writes() || is_urgent() {
-            self.submit(cx, slot, None);
+            self.submit(cx, log_key, None);
         } else if !hosted.waits_to_write[class as usize] {
             hosted.waits_to_write[class as usize] = true;
-            cx.disk.dirs[hosted.dir].scheduler.push(now, class, Queued::Commit(slot, class));
+            cx.disk.dirs[hosted.dir].scheduler.push(now, class, Queued::Commit(log_key, class));
         }
     }
 
     /// Submits the operations of a log that has waited in the scheduler's queue.
-    pub fn start_commit(&mut self, cx: &mut Context<'_>, slot: LogKey, class: Class) {
-        if let Some(hosted) = cx.logs.get_mut(slot) {
+    pub fn start_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey, class: Class) {
+        if let Some(hosted) = cx.logs.get_mut(log_key) {
             hosted.waits_to_write[class as usize] = false;
-            self.submit(cx, slot, Some(class));
+            self.submit(cx, log_key, Some(class));
         }
     }
 
     /// Submits a log's pending disk operations. The writes count against the `queue` that the log
     /// comes from.
-    fn submit(&mut self, cx: &mut Context<'_>, slot: LogKey, queue: Option<Class>) {
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    fn submit(&mut self, cx: &mut Context<'_>, log_key: LogKey, queue: Option<Class>) {
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         // A busy log would never be quiet enough to be moved. Its closing writes the rest.
         if hosted.is_switching() && !hosted.partition.log.needs_journal() && !cx.world.stopping {
             return;
@@ -86,8 +86,8 @@ impl DiskWriter {
         for op in ops.drain(..) {
             let may_open = || self.opens.is_empty() && cx.disk.handles.has_room();
             match op.kind {
-                DiskKind::Create { .. } if !may_open() => self.opens.push_back((slot, op)),
-                _ => self.submit_op(cx, slot, op, queue),
+                DiskKind::Create { .. } if !may_open() => self.opens.push_back((log_key, op)),
+                _ => self.submit_op(cx, log_key, op, queue),
             }
         }
         self.ops = ops;
@@ -97,20 +97,20 @@ impl DiskWriter {
     fn submit_op(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         mut op: DiskOp<LogWrite>,
         queue: Option<Class>,
     ) {
-        let dir = cx.logs.dir_of(slot);
-        let growth = cx.log_dir(slot).growth;
-        let preallocates = growth != Growth::ByWrites && may_preallocate(cx, slot, &op);
+        let dir = cx.logs.dir_of(log_key);
+        let growth = cx.log_dir(log_key).growth;
+        let preallocates = growth != Growth::ByWrites && may_preallocate(cx, log_key, &op);
         if !preallocates && !skip_preallocation(&mut op.kind) {
-            return self.log_done(cx, slot, op.id, Ok(0));
+            return self.log_done(cx, log_key, op.id, Ok(0));
         }
         let begun = cx.counters.disk_begun(kind_of(&op.kind), cx.core.read_clock());
         let charge = match (&op.kind, queue) {
             (DiskKind::Write { data, .. }, Some(Class::Behind)) => {
-                drain_device(cx, slot, data.0.len());
+                drain_device(cx, log_key, data.0.len());
                 Some((Class::Behind, data.0.len().max(BEHIND_BYTES_MIN)))
             }
             (DiskKind::Write { .. }, _) => Some((Class::Commit, usize::from(queue.is_some()))),
@@ -122,14 +122,20 @@ impl DiskWriter {
         }
         let ticket =
             charge.map(|(class, units)| state.scheduler.begin(cx.core.now(), class, units));
-        let work = DiskWork::Log(LogOp { slot, id: op.id, file: op.file, begun, ticket });
+        let work = DiskWork::Log(LogOp { log_key, id: op.id, file: op.file, begun, ticket });
         let token = cx.disk.in_flight.insert(work).to_u64();
-        self.start_op(cx, slot, op, token);
+        self.start_op(cx, log_key, op, token);
     }
 
     /// Starts an operation on the ring or a helper thread; its completion carries the token.
-    fn start_op(&mut self, cx: &mut Context<'_>, slot: LogKey, op: DiskOp<LogWrite>, token: u64) {
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    fn start_op(
+        &mut self,
+        cx: &mut Context<'_>,
+        log_key: LogKey,
+        op: DiskOp<LogWrite>,
+        token: u64,
+    ) {
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let home = hosted.dir;
         let log_dir = &cx.shared.dirs.open[hosted.dir];
         match (op.kind, hosted.file(op.file)) {
@@ -176,7 +182,7 @@ impl DiskWriter {
             (kind, _) => {
                 match kind {
                     DiskKind::Close => hosted.files.retain(|(other, _)| *other != op.file),
-                    DiskKind::Retire { .. } => cx.disk.handles.close_readers(slot),
+                    DiskKind::Retire { .. } => cx.disk.handles.close_readers(log_key),
                     _ => {}
                 }
                 let dir = hosted.partition.log.dir().to_path_buf();
@@ -194,21 +200,27 @@ impl DiskWriter {
 
     /// An operation on the ring has ended.
     pub fn ring_done(&mut self, cx: &mut Context<'_>, op: LogOp, result: io::Result<u32>) {
-        let LogOp { slot, id, begun, ticket, .. } = op;
+        let LogOp { log_key, id, begun, ticket, .. } = op;
         note_end(cx, begun, ticket, &result);
         // Only a write can find the disk full; preallocation is best effort.
         let is_preallocation = begun.kind == DiskKindOf::Other;
         self.log_done(
             cx,
-            slot,
+            log_key,
             id,
             if is_preallocation { ignore_no_space(result) } else { result },
         );
     }
 
-    fn log_done(&mut self, cx: &mut Context<'_>, slot: LogKey, id: u64, result: io::Result<u32>) {
+    fn log_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        log_key: LogKey,
+        id: u64,
+        result: io::Result<u32>,
+    ) {
         let result = result.map(|_| ()).map_err(|error| disk_error(&error));
-        self.log_settled(cx, slot, DiskDone { id, result });
+        self.log_settled(cx, log_key, DiskDone { id, result });
     }
 
     /// An operation on a helper thread has ended.
@@ -227,7 +239,7 @@ impl DiskWriter {
             return;
         }
         let work = cx.disk.in_flight.remove(DiskWorkKey::from_u64(token));
-        let Some(DiskWork::Log(LogOp { slot, id, file: segment, begun, .. })) = work else {
+        let Some(DiskWork::Log(LogOp { log_key, id, file: segment, begun, .. })) = work else {
             return tracing::error!(
                 token,
                 "internal error: an unknown blocking operation completed"
@@ -235,20 +247,20 @@ impl DiskWriter {
         };
         cx.counters.disk_ended(begun, cx.core.now(), result.as_ref().ok().map(|_| 0));
         let result = result.map(|file| {
-            if let (Some(file), Some(hosted)) = (file, cx.logs.get_mut(slot)) {
+            if let (Some(file), Some(hosted)) = (file, cx.logs.get_mut(log_key)) {
                 hosted.files.push((segment, file));
             }
         });
-        self.log_settled(cx, slot, DiskDone { id, result });
+        self.log_settled(cx, log_key, DiskDone { id, result });
     }
 
-    fn log_settled(&mut self, cx: &mut Context<'_>, slot: LogKey, done: DiskDone) {
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    fn log_settled(&mut self, cx: &mut Context<'_>, log_key: LogKey, done: DiskDone) {
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let log = &mut hosted.partition.log;
         let error = done.result.err();
         log.done(done);
         if error.is_some() && log.awaits_checkpoint() {
-            self.checkpoint_retries.push(slot);
+            self.checkpoint_retries.push(log_key);
         }
         if let Some(error) = error
             && !log.is_failed()
@@ -262,7 +274,7 @@ impl DiskWriter {
                 "the recovery point cannot be advanced: retrying"
             );
         }
-        cx.logs.touch(slot);
+        cx.logs.touch(log_key);
     }
 
     /// Opens the segments that wait for a descriptor, taking handles from idle logs as needed.
@@ -270,8 +282,8 @@ impl DiskWriter {
         let mut evictions = 0;
         while !self.opens.is_empty() {
             if cx.disk.handles.has_room() {
-                let (slot, op) = self.opens.pop_front().expect("the queue is not empty");
-                self.submit_op(cx, slot, op, None);
+                let (log_key, op) = self.opens.pop_front().expect("the queue is not empty");
+                self.submit_op(cx, log_key, op, None);
             } else if evictions < EVICTIONS_PER_TURN {
                 evictions += 1;
                 self.evict_write_handle(cx);
@@ -283,17 +295,18 @@ impl DiskWriter {
 
     fn evict_write_handle(&mut self, cx: &mut Context<'_>) {
         if self.candidates.is_empty() {
-            let is_open = |slot: &LogKey| cx.logs.get(*slot).is_some_and(|it| !it.files.is_empty());
+            let is_open =
+                |log_key: &LogKey| cx.logs.get(*log_key).is_some_and(|it| !it.files.is_empty());
             self.candidates = cx.logs.keys().filter(is_open).collect();
         }
-        let Some(slot) = self.candidates.pop() else { return };
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let Some(log_key) = self.candidates.pop() else { return };
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let log = &mut hosted.partition.log;
         // Only an open handle is sure to learn that the kernel's write-back has failed.
         let is_buffered = hosted.files.iter().any(|(_, file)| !file.handle.is_direct());
         if is_buffered && log.flushed_offset() < log.written_offset() {
             log.checkpoint();
-            cx.logs.touch(slot);
+            cx.logs.touch(log_key);
         } else if let Some(id) = log.release_file() {
             hosted.files.retain(|(other, _)| *other != id);
         }
@@ -311,18 +324,18 @@ impl DiskWriter {
         for (dir, token, job) in self.retries.drain(..) {
             spawn_job(cx, dir, token, job);
         }
-        for slot in self.checkpoint_retries.drain(..) {
-            if let Some(hosted) = cx.logs.get_mut(slot) {
+        for log_key in self.checkpoint_retries.drain(..) {
+            if let Some(hosted) = cx.logs.get_mut(log_key) {
                 hosted.partition.log.checkpoint();
-                cx.logs.touch(slot);
+                cx.logs.touch(log_key);
             }
         }
     }
 }
 
 /// Counts a write behind a journal, and flushes its log if the device's cache has enough.
-fn drain_device(cx: &mut Context<'_>, slot: LogKey, written: usize) {
-    let Some(hosted) = cx.logs.get_mut(slot) else { return };
+fn drain_device(cx: &mut Context<'_>, log_key: LogKey, written: usize) {
+    let Some(hosted) = cx.logs.get_mut(log_key) else { return };
     let journal_bytes = cx.shared.dirs.open[hosted.dir].journal_bytes;
     if cx.disk.dirs[hosted.dir].device_cache.note_write(written as u64, journal_bytes) {
         hosted.partition.log.flush();

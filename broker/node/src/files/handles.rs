@@ -58,8 +58,9 @@ impl Handles {
     }
 
     /// Closes the read handles of a log: deleted files take space until then.
-    pub fn close_readers(&mut self, slot: LogKey) {
-        let of_log = Segment { slot, file: FileId(0) }..=Segment { slot, file: FileId(u32::MAX) };
+    pub fn close_readers(&mut self, log_key: LogKey) {
+        let of_log =
+            Segment { log_key, file: FileId(0) }..=Segment { log_key, file: FileId(u32::MAX) };
         self.reading.extract_if(of_log, |_, _| true).for_each(drop);
     }
 

@@ -36,7 +36,7 @@ pub struct FetchEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Incarnation {
     /// The coordinator's log.
-    pub slot: LogKey,
+    pub log_key: LogKey,
     /// Counts the loads of the shard.
     pub number: u64,
 }
@@ -48,8 +48,8 @@ pub enum ReadFor {
     Fetch { entry_ref: FetchEntry, from: i64, upto: i64, bytes_max: usize },
     /// The load of a coordinator.
     Load { incarnation: Incarnation, from: i64, upto: i64, bytes_max: usize },
-    /// The next push of a stream on a peer link, from the log in `slot`.
-    Push { link: LinkId, stream: StreamId, slot: LogKey, from: i64, upto: i64, bytes_max: usize },
+    /// The next push of a stream on a peer link, from the log `log_key`.
+    Push { link: LinkId, stream: StreamId, log_key: LogKey, from: i64, upto: i64, bytes_max: usize },
     /// A search by time.
     Offsets { request: OffsetLookupKey, at: usize, target: i64, from: i64, upto: i64 },
 }
@@ -71,7 +71,7 @@ impl ReadFor {
 #[derive(Clone, Debug)]
 pub struct ColdRead {
     /// The log.
-    pub slot: LogKey,
+    pub log_key: LogKey,
     /// The request that the read serves.
     pub purpose: ReadFor,
     /// The next step of the read.
@@ -82,7 +82,7 @@ impl ColdRead {
     /// Where the wanted records begin. Returns `None` for a timestamp search, and if the plan needs
     /// no file.
     pub fn start(&self) -> Option<SegmentOffset> {
-        let segment = Segment { slot: self.slot, file: self.file()? };
+        let segment = Segment { log_key: self.log_key, file: self.file()? };
         Some(SegmentOffset { segment, offset: self.purpose.range()?.0 })
     }
 
@@ -106,11 +106,11 @@ pub enum ReadOwner {
 }
 
 impl ReadOwner {
-    /// The slot of the log that is read.
-    pub fn slot(&self) -> LogKey {
+    /// The key of the log that is read.
+    pub fn log_key(&self) -> LogKey {
         match self {
-            ReadOwner::Request(read) => read.slot,
-            ReadOwner::Ahead(start, _) => start.segment.slot,
+            ReadOwner::Request(read) => read.log_key,
+            ReadOwner::Ahead(start, _) => start.segment.log_key,
         }
     }
 

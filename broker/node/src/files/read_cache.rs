@@ -10,7 +10,7 @@
 //!
 //! Invariants:
 //! - A run is found only through its [`Segment`], and only for a read that the log has planned. A
-//!   log gets a new slot when it is truncated or reopened, and a compacted segment gets a new
+//!   log gets a new key when it is truncated or reopened, and a compacted segment gets a new
 //!   [`FileId`]. So no plan leads to an outdated run, even before that run is freed.
 //! - No run lies within another. So only the last run that starts at or before an offset can be the
 //!   one to serve it.
@@ -30,10 +30,10 @@ const SCAN_SHARE: usize = 4;
 /// than [`SCAN_SHARE`], or runs would be evicted before their readers come back for them.
 const AHEAD_SHARE: usize = 8;
 
-/// A segment of an open log: the log's slot and the segment's file.
+/// A segment of an open log: the log's key and the segment's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Segment {
-    pub slot: LogKey,
+    pub log_key: LogKey,
     pub file: FileId,
 }
 

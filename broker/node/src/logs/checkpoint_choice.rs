@@ -27,15 +27,15 @@ impl CheckpointChoice {
         let mut others = Vec::new();
         let mut scan_bytes: u64 = logs.iter().map(|(_, bytes)| bytes).sum();
         logs.sort_by_key(|(_, bytes)| Reverse(*bytes));
-        for (slot, bytes) in logs {
+        for (log_key, bytes) in logs {
             if scan_bytes > SCAN_BYTES_MAX {
                 scan_bytes -= bytes;
-                chosen.insert(slot);
+                chosen.insert(log_key);
             } else {
-                others.push(slot);
+                others.push(log_key);
             }
         }
-        others.sort_by_key(|slot| (Some(*slot) <= self.last_turn, *slot));
+        others.sort_by_key(|log_key| (Some(*log_key) <= self.last_turn, *log_key));
         others.truncate(TURNS_PER_ROUND);
         self.last_turn = others.last().copied();
         chosen.extend(others);

@@ -75,14 +75,14 @@ impl Checkpoints {
     pub fn report(cx: &mut Context<'_>, unopened: Vec<(TopicPartition, PartitionEnd)>) {
         let mut ends = unopened;
         let mut unsaved = BTreeMap::<_, Vec<_>>::new();
-        for slot in cx.logs.keys().collect::<Vec<LogKey>>() {
-            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+        for log_key in cx.logs.keys().collect::<Vec<LogKey>>() {
+            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
             let log = &hosted.partition.log;
             let flushed = log.recovery_point();
             let log_start = log.log_start_offset();
             if hosted.partition.followed().is_some() && hosted.partition.saved_log_start < log_start
             {
-                unsaved.entry(hosted.dir).or_default().push((slot, log_start));
+                unsaved.entry(hosted.dir).or_default().push((log_key, log_start));
             }
             let told = (hosted.reported.recovery_point, hosted.reported.log_start);
             if hosted.deleted || told == (flushed, log_start) {
@@ -105,8 +105,8 @@ impl Checkpoints {
     /// Tells shard 0 of the high watermarks that have moved, for the logs that `is_wanted` selects.
     pub fn report_high_watermarks(cx: &mut Context<'_>, is_wanted: impl Fn(&Hosted) -> bool) {
         let mut ends = Vec::new();
-        for slot in cx.logs.keys().collect::<Vec<_>>() {
-            if let Some(hosted) = cx.logs.get_mut(slot).filter(|it| !it.deleted && is_wanted(it))
+        for log_key in cx.logs.keys().collect::<Vec<_>>() {
+            if let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| !it.deleted && is_wanted(it))
                 && hosted.reported.high_watermark != hosted.partition.high_watermark()
             {
                 ends.push(hosted.report_offsets());
@@ -120,7 +120,7 @@ impl Checkpoints {
     /// Stores the offsets that a shard has reported.
     pub fn reported(&mut self, cx: &Context<'_>, ends: Vec<(TopicPartition, PartitionEnd)>) {
         let homes = cx.shared.dirs.homes();
-        for home in ends.iter().filter_map(|(of, _)| homes.get(*of)) {
+        for home in ends.iter().filter_map(|(topic_partition, _)| homes.get(*topic_partition)) {
             self.dirs[home.dir].dirty = true;
         }
         self.ends.extend(ends);
@@ -133,10 +133,10 @@ impl Checkpoints {
         cx: &mut Context<'_>,
         from: ShardId,
         dir: DirIndex,
-        of: AfterCheckpoint,
+        after: AfterCheckpoint,
     ) {
         let files = &mut self.dirs[dir];
-        files.waiting.push((from, of));
+        files.waiting.push((from, after));
         files.dirty = true;
         files.write(cx, &mut self.ends);
     }
@@ -192,13 +192,14 @@ impl Files {
         self.writing = true;
         self.in_write = std::mem::take(&mut self.waiting);
         // A shard may have reported a topic before it learned of its deletion.
-        ends.retain(|of, _| cx.world.role(*of) != Role::NoReplica);
+        ends.retain(|topic_partition, _| cx.world.role(*topic_partition) != Role::NoReplica);
         let dirs = Arc::clone(&cx.shared.dirs);
         let dir = self.dir;
         let ends: Vec<_> = {
             let homes = dirs.homes();
-            let here =
-                ends.iter().filter(|(of, _)| homes.get(**of).is_some_and(|it| it.concerns(dir)));
+            let here = ends.iter().filter(|(topic_partition, _)| {
+                homes.get(**topic_partition).is_some_and(|it| it.concerns(dir))
+            });
             here.map(|(_, end)| end.clone()).collect()
         };
         // Unchanged files are left alone, unless a failed attempt may have left one unflushed.
@@ -237,10 +238,10 @@ impl Files {
                     let refused = entries.into_iter().filter(|_| !is_saved);
                     Message::Answers { request, answers: refused.map(refusal).collect() }
                 }
-                AfterCheckpoint::Truncation(dir, of) => {
-                    Message::CheckpointsSaved(dir, of, is_saved)
+                AfterCheckpoint::Truncation(dir, topic_partition) => {
+                    Message::CheckpointsSaved(dir, topic_partition, is_saved)
                 }
-                AfterCheckpoint::Move(slot) => Message::MovePrepared(slot, is_saved),
+                AfterCheckpoint::Move(log_key) => Message::MovePrepared(log_key, is_saved),
                 // The shard asks again at its next tick.
                 AfterCheckpoint::LogStarts(_) if !is_saved => continue,
                 AfterCheckpoint::LogStarts(starts) => Message::LogStartsSaved(starts),

@@ -63,7 +63,7 @@ pub struct LogCleaner {
 }
 
 struct Round {
-    slot: LogKey,
+    log_key: LogKey,
     began: Instant,
     traffic: Traffic,
     /// The cleaner and its pending swap, if any. This is `None` while a job is running with them.
@@ -77,36 +77,36 @@ struct Round {
 impl LogCleaner {
     /// Looks for work, if `log.cleaner.backoff.ms` has passed. Call it once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        self.uncleanable.retain(|slot| is_compacted(cx, *slot));
+        self.uncleanable.retain(|log_key| is_compacted(cx, *log_key));
         cx.counters.cleanup.uncleanable = self.uncleanable.len() as u64;
         self.measure_growth(cx);
         let now_ms = cx.core.steady_ms();
         let idle_ms = now_ms - *self.idle_since_ms.get_or_insert(now_ms);
 
-        self.postponed.retain(|slot, _| is_compacted(cx, *slot));
+        self.postponed.retain(|log_key, _| is_compacted(cx, *log_key));
         if self.round.is_none() && idle_ms >= settings(cx).backoff_ms {
             self.begin_round(cx, true);
         }
     }
 
     /// Lets a log be compacted again, because its damage was repaired.
-    pub fn repaired(&mut self, slot: LogKey) {
-        self.uncleanable.remove(&slot);
+    pub fn repaired(&mut self, log_key: LogKey) {
+        self.uncleanable.remove(&log_key);
     }
 
     fn measure_growth(&mut self, cx: &Context<'_>) {
-        let size = |slot| Some((slot, cx.logs.get(slot)?.partition.log.size_bytes()));
+        let size = |log_key| Some((log_key, cx.logs.get(log_key)?.partition.log.size_bytes()));
         let sizes =
-            cx.logs.keys().filter(|&slot| is_compacted(cx, slot)).filter_map(size).collect();
+            cx.logs.keys().filter(|&log_key| is_compacted(cx, log_key)).filter_map(size).collect();
         let before = std::mem::replace(&mut self.sizes, sizes);
-        let grown = |(slot, bytes): (&LogKey, &u64)| bytes.checked_sub(*before.get(slot)?);
+        let grown = |(log_key, bytes): (&LogKey, &u64)| bytes.checked_sub(*before.get(log_key)?);
         self.growth = self.sizes.iter().filter_map(grown).sum();
     }
 
     /// When [`LogCleaner::resume`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         let round = self.round.as_ref().filter(|round| round.paused.is_some())?;
-        Some(if is_compacted(cx, round.slot) { round.resumes_at } else { cx.core.now() })
+        Some(if is_compacted(cx, round.log_key) { round.resumes_at } else { cx.core.now() })
     }
 
     fn begin_round(&mut self, cx: &mut Context<'_>, may_retry: bool) {
@@ -114,17 +114,18 @@ impl LogCleaner {
         let now_ms = cx.core.wall_ms();
         let retried_ms =
             if may_retry { cx.core.steady_ms() - settings(cx).backoff_ms } else { i64::MIN };
-        let is_skipped = |slot| {
-            self.uncleanable.contains(&slot)
-                || self.postponed.get(&slot).is_some_and(|failed_ms| *failed_ms > retried_ms)
+        let is_skipped = |log_key| {
+            self.uncleanable.contains(&log_key)
+                || self.postponed.get(&log_key).is_some_and(|failed_ms| *failed_ms > retried_ms)
         };
-        let candidates = cx.logs.keys().filter(|&slot| is_compacted(cx, slot) && !is_skipped(slot));
-        let due = candidates.filter_map(|slot| {
-            let partition = &cx.logs.get(slot)?.partition;
-            Some((slot, partition.log.needs_cleaning(now_ms, partition.high_watermark())?))
+        let candidates =
+            cx.logs.keys().filter(|&log_key| is_compacted(cx, log_key) && !is_skipped(log_key));
+        let due = candidates.filter_map(|log_key| {
+            let partition = &cx.logs.get(log_key)?.partition;
+            Some((log_key, partition.log.needs_cleaning(now_ms, partition.high_watermark())?))
         });
         // Logs that are retried go first, starting with the oldest failure.
-        let turn = |slot| self.postponed.get(&slot).map(Reverse);
+        let turn = |log_key| self.postponed.get(&log_key).map(Reverse);
         let dirtiest = due.max_by(|left, right| {
             turn(left.0).cmp(&turn(right.0)).then(left.1.total_cmp(&right.1))
         });
@@ -132,17 +133,17 @@ impl LogCleaner {
         if !settings(cx).is_enabled {
             return;
         }
-        let Some((slot, _)) = dirtiest else { return };
-        let hosted = cx.logs.get_mut(slot).expect("it was just found");
-        let of = hosted.of;
+        let Some((log_key, _)) = dirtiest else { return };
+        let hosted = cx.logs.get_mut(log_key).expect("it was just found");
+        let topic_partition = hosted.topic_partition;
         let partition = &mut hosted.partition;
         let plan = partition.log.begin_cleaning(now_ms, partition.high_watermark());
         let mut plan = plan.expect("a round is due");
-        if !is_fully_replicated(cx, of) {
+        if !is_fully_replicated(cx, topic_partition) {
             plan.keep_tombstones();
             cx.counters.cleanup.rounds_keeping_tombstones += 1;
         }
-        let partition = &mut cx.logs.get_mut(slot).expect("it was just found").partition;
+        let partition = &mut cx.logs.get_mut(log_key).expect("it was just found").partition;
         partition.purged_below = partition.purged_below.max(plan.purges_below());
         cx.shared.cleaning_shards.fetch_add(1, Relaxed);
         let mut limits = settings(cx).limits;
@@ -154,7 +155,7 @@ impl LogCleaner {
         let paused = Some((Box::new(cleaner), None));
         let traffic = Traffic::default();
         let memory = cx.account.charge(Use::Background, 0);
-        self.round = Some(Round { slot, began: now, traffic, paused, resumes_at: now, memory });
+        self.round = Some(Round { log_key, began: now, traffic, paused, resumes_at: now, memory });
         self.resume(cx);
     }
 
@@ -175,18 +176,19 @@ impl LogCleaner {
     pub fn resume(&mut self, cx: &mut Context<'_>) {
         let Some(round) = &mut self.round else { return };
         let now = cx.core.now();
-        let is_cancelled = !is_compacted(cx, round.slot);
+        let is_cancelled = !is_compacted(cx, round.log_key);
         let is_due = is_cancelled || round.resumes_at <= now;
         let Some((cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
         round.resumes_at = now;
         round.memory.set(cleaner.map_bytes());
-        let dir = cx.logs.dir_of(round.slot);
-        let log_dir = cx.log_dir(round.slot);
+        let dir = cx.logs.dir_of(round.log_key);
+        let log_dir = cx.log_dir(round.log_key);
         let mut disk = log_dir.blocking();
         let space = Arc::clone(&log_dir.space);
         let may_wait = cx.disk.dirs[dir].deleted_files.hold_space();
         let step = move |cleaner, disk| Completion::Cleaner(step(cleaner, disk, &space, may_wait));
-        let log = &mut cx.logs.get_mut(round.slot).expect("it stays for its round").partition.log;
+        let log =
+            &mut cx.logs.get_mut(round.log_key).expect("it stays for its round").partition.log;
         match swap {
             _ if is_cancelled => cx.spawn(dir, Queue::Unordered, move || {
                 // Files that cannot be removed now are removed by the next round or when the log is
@@ -201,7 +203,7 @@ impl LogCleaner {
             Some(swap) => {
                 round.paused = Some((cleaner, Some(swap)));
                 round.resumes_at = now + FLUSH_POLL;
-                cx.logs.touch(round.slot);
+                cx.logs.touch(round.log_key);
             }
             None if cleaner.is_segment_complete() => {
                 cx.spawn(dir, Queue::Ordered, move || step(cleaner, disk))
@@ -216,7 +218,7 @@ impl LogCleaner {
     /// A job of the round has ended.
     pub fn job_done(&mut self, cx: &mut Context<'_>, job: CleanerJob) {
         let round = self.round.as_mut().expect("a job belongs to a round");
-        let dir = cx.logs.dir_of(round.slot);
+        let dir = cx.logs.dir_of(round.log_key);
         match job {
             CleanerJob::Stepped(cleaner, Traffic { read, written }, swap) => {
                 for total in [&mut round.traffic, &mut cx.counters.cleanup.traffic] {
@@ -240,7 +242,7 @@ impl LogCleaner {
                 round.paused = Some((cleaner, None));
             }
             CleanerJob::Swapped(cleaner, swap, deleted) => {
-                if let Err(error) = finish_swap(cx, round.slot, &swap, deleted) {
+                if let Err(error) = finish_swap(cx, round.log_key, &swap, deleted) {
                     return self.end_round(cx, Err(error.into()));
                 }
                 round.paused = Some((cleaner, None));
@@ -251,15 +253,15 @@ impl LogCleaner {
     }
 
     fn end_round(&mut self, cx: &mut Context<'_>, result: Result<Option<i64>, CleanError>) {
-        let Round { slot, began, traffic, .. } = self.round.take().expect("a round ends once");
+        let Round { log_key, began, traffic, .. } = self.round.take().expect("a round ends once");
         cx.shared.cleaning_shards.fetch_sub(1, Relaxed);
-        let hosted = cx.logs.get_mut(slot).expect("it stays for its round");
+        let hosted = cx.logs.get_mut(log_key).expect("it stays for its round");
         let log = &mut hosted.partition.log;
         log.end_cleaning(result.as_ref().ok().copied().flatten());
         let partition = log.dir().display();
         cx.counters.cleanup.rounds_failed += u64::from(result.is_err());
         let may_retry = result.is_ok();
-        self.postponed.remove(&slot);
+        self.postponed.remove(&log_key);
         match result {
             Ok(None) => {}
             Ok(Some(offset)) => {
@@ -271,23 +273,23 @@ impl LogCleaner {
                 cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![offsets]));
             }
             Err(CleanError::Disk(error)) => {
-                self.postponed.insert(slot, cx.core.steady_ms());
+                self.postponed.insert(log_key, cx.core.steady_ms());
                 if cx.log_limiter.allow() {
                     tracing::warn!(%partition, %error, "compaction failed and will be retried");
                 }
             }
             Err(error) => {
-                self.uncleanable.insert(slot);
+                self.uncleanable.insert(log_key);
                 tracing::error!(
                     %partition,
                     %error,
                     "compaction failed: this partition is not compacted again until it is \
                      repaired from another replica, or the broker restarts"
                 );
-                cx.emit(Event::Verify(slot));
+                cx.emit(Event::Verify(log_key));
             }
         }
-        cx.logs.touch(slot);
+        cx.logs.touch(log_key);
         self.begin_round(cx, may_retry);
     }
 }
@@ -299,20 +301,20 @@ fn settings(cx: &Context<'_>) -> CleanerSettings {
 /// Whether every assigned replica is in sync, and so has all records below the high watermark. Only
 /// then may tombstones and markers go: a replica that never got them would keep the deleted or
 /// aborted records, and serve them when it leads.
-fn is_fully_replicated(cx: &Context<'_>, of: TopicPartition) -> bool {
-    let partition = cx.world.image.partition(of.topic, of.index);
+fn is_fully_replicated(cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
+    let partition = cx.world.image.partition(topic_partition.topic, topic_partition.index);
     partition.is_some_and(|it| it.replicas.iter().all(|replica| it.isr.contains(replica)))
 }
 
-/// Whether the log in `slot` is in service and its policy is to compact.
-fn is_compacted(cx: &Context<'_>, slot: LogKey) -> bool {
-    cx.logs.get(slot).is_some_and(|hosted| {
+/// Whether the log `log_key` is in service and its policy is to compact.
+fn is_compacted(cx: &Context<'_>, log_key: LogKey) -> bool {
+    cx.logs.get(log_key).is_some_and(|hosted| {
         let log = &hosted.partition.log;
         log.config().cleanup.compact
             && !log.is_failed()
             && !hosted.deleted
             && !hosted.is_switching()
-            && !cx.log_dir(slot).is_down()
+            && !cx.log_dir(log_key).is_down()
             && hosted.partition.requested_truncation().is_none()
             && !cx.world.stopping
     })
@@ -349,13 +351,13 @@ fn step(
 
 fn finish_swap(
     cx: &mut Context<'_>,
-    slot: LogKey,
+    log_key: LogKey,
     swap: &Swap,
     deleted: Result<Vec<PathBuf>, DiskError>,
 ) -> Result<(), DiskError> {
-    let log = &mut cx.logs.get_mut(slot).expect("it stays for its round").partition.log;
+    let log = &mut cx.logs.get_mut(log_key).expect("it stays for its round").partition.log;
     let result = log.finish_swap(swap, deleted);
-    cx.disk.handles.close_readers(slot);
-    cx.logs.touch(slot);
+    cx.disk.handles.close_readers(log_key);
+    cx.logs.touch(log_key);
     result
 }

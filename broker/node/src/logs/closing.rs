@@ -137,7 +137,7 @@ pub fn close_logs(dir: &LogDir, logs: Vec<Hosted>) -> Vec<ClosedLog> {
         let recovery_point = log.recovery_point();
         let end = PartitionEnd {
             topic,
-            partition: hosted.of.index,
+            partition: hosted.topic_partition.index,
             high_watermark,
             flushed: log.end_offset(),
             log_start: log.log_start_offset(),
@@ -146,7 +146,13 @@ pub fn close_logs(dir: &LogDir, logs: Vec<Hosted>) -> Vec<ClosedLog> {
         };
         let history = log.producer_history();
         let needs_journal = log.needs_journal();
-        let outcome = ClosedLog { of: hosted.of, end, clean: true, needs_journal, history };
+        let outcome = ClosedLog {
+            topic_partition: hosted.topic_partition,
+            end,
+            clean: true,
+            needs_journal,
+            history,
+        };
         closed.push((outcome, recovery_point, log.close(&mut disk)));
     }
     let finished = disk.finish();

@@ -10,20 +10,20 @@ use crate::context::Context;
 #[derive(Debug, Default)]
 pub struct FlushTimers {
     by_time: BTreeSet<(i64, LogKey)>,
-    by_slot: BTreeMap<LogKey, i64>,
+    by_log: BTreeMap<LogKey, i64>,
 }
 
 impl FlushTimers {
     /// Starts the log's timer if it needs one, or shortens it if `flush.ms` was lowered.
-    pub fn after_commit(&mut self, cx: &Context<'_>, slot: LogKey) {
-        let Some(log) = cx.logs.get(slot).map(|hosted| &hosted.partition.log) else { return };
+    pub fn after_commit(&mut self, cx: &Context<'_>, log_key: LogKey) {
+        let Some(log) = cx.logs.get(log_key).map(|hosted| &hosted.partition.log) else { return };
         let Some(ms) = log.config().flush.ms else { return };
         let due_ms = cx.core.steady_ms().saturating_add(ms);
-        if log.unflushed_messages() > 0 && self.by_slot.get(&slot).is_none_or(|at| due_ms < *at) {
-            if let Some(later) = self.by_slot.insert(slot, due_ms) {
-                self.by_time.remove(&(later, slot));
+        if log.unflushed_messages() > 0 && self.by_log.get(&log_key).is_none_or(|at| due_ms < *at) {
+            if let Some(later) = self.by_log.insert(log_key, due_ms) {
+                self.by_time.remove(&(later, log_key));
             }
-            self.by_time.insert((due_ms, slot));
+            self.by_time.insert((due_ms, log_key));
         }
     }
 
@@ -35,12 +35,12 @@ impl FlushTimers {
     /// Requests the flushes that are due.
     pub fn step(&mut self, cx: &mut Context<'_>) {
         while self.next_due_ms().is_some_and(|due_ms| due_ms <= cx.core.steady_ms())
-            && let Some((_, slot)) = self.by_time.pop_first()
+            && let Some((_, log_key)) = self.by_time.pop_first()
         {
-            self.by_slot.remove(&slot);
-            if let Some(hosted) = cx.logs.get_mut(slot) {
+            self.by_log.remove(&log_key);
+            if let Some(hosted) = cx.logs.get_mut(log_key) {
                 hosted.partition.log.flush();
-                cx.logs.touch(slot);
+                cx.logs.touch(log_key);
             }
         }
     }

@@ -44,7 +44,7 @@ use crate::message::{AfterCheckpoint, Completion, Message, Opened};
 /// A log that was opened before its shard started.
 pub struct OpenedLog {
     /// The partition that the log belongs to.
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The log directory. It is `None` if the replica may be in one that is absent.
     pub dir: Option<DirIndex>,
     /// The checkpointed offsets, kept for a retry if opening failed.
@@ -80,42 +80,55 @@ impl Lifecycle {
 
     /// Takes in a log that was opened before the shard started.
     pub fn adopt(&mut self, cx: &mut Context<'_>, log: OpenedLog) {
-        let OpenedLog { of, dir, hint, opened, leftover, is_suspect } = log;
-        let Some(dir) = dir else { return self.leave_homeless(cx, of, Cause::DirectoryAbsent) };
+        let OpenedLog { topic_partition, dir, hint, opened, leftover, is_suspect } = log;
+        let Some(dir) = dir else {
+            return self.leave_homeless(cx, topic_partition, Cause::DirectoryAbsent);
+        };
         if is_suspect {
-            self.suspects.insert(of);
+            self.suspects.insert(topic_partition);
         }
         if matches!(opened, Some(Err(OpenError::Stranded))) {
-            cx.disk.dirs[dir].fences.stranded.insert(of, leftover);
+            cx.disk.dirs[dir].fences.stranded.insert(topic_partition, leftover);
         }
-        let Some(opened) = opened else { return self.withhold(cx, dir, of, hint) };
-        self.place_opened(cx, dir, of, hint, opened);
+        let Some(opened) = opened else { return self.withhold(cx, dir, topic_partition, hint) };
+        self.place_opened(cx, dir, topic_partition, hint, opened);
     }
 
-    fn leave_homeless(&mut self, cx: &mut Context<'_>, of: TopicPartition, cause: Cause) {
-        self.outages.went_offline(cx, of, cause, &"the replica has no log directory");
-        cx.world.set_place(of, Place::Failed);
+    fn leave_homeless(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        cause: Cause,
+    ) {
+        self.outages.went_offline(cx, topic_partition, cause, &"the replica has no log directory");
+        cx.world.set_place(topic_partition, Place::Failed);
     }
 
     /// Chooses a directory for a new replica, and has its log created.
-    fn create(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
-        let Some(dir) = cx.shared.dirs.choose(of, cx.world.shard, cx.world.config_sources()) else {
-            self.unplaced.insert(of);
-            return self.leave_homeless(cx, of, Cause::NoDirectory);
+    fn create(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
+        let Some(dir) =
+            cx.shared.dirs.choose(topic_partition, cx.world.shard, cx.world.config_sources())
+        else {
+            self.unplaced.insert(topic_partition);
+            return self.leave_homeless(cx, topic_partition, Cause::NoDirectory);
         };
-        cx.world.set_place(of, Place::Opening);
-        self.closed[dir].create(of);
+        cx.world.set_place(topic_partition, Place::Opening);
+        self.closed[dir].create(topic_partition);
         self.open_next(cx, dir);
     }
 
     /// Brings a partition in line with the metadata image. A new replica gets a log, an open log
     /// gets its role, and a replica that has left this node is deleted. A log that is being opened
     /// gets its role once it is open.
-    pub fn apply_role(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
-        match cx.world.place(of) {
-            Some(Place::NoReplica) if cx.world.role(of) != Role::NoReplica => self.create(cx, of),
-            Some(place) if cx.world.role(of) == Role::NoReplica => self.drop_replica(cx, of, place),
-            Some(Place::Leader(slot) | Place::Follower(slot)) => lead_or_follow(cx, slot),
+    pub fn apply_role(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
+        match cx.world.place(topic_partition) {
+            Some(Place::NoReplica) if cx.world.role(topic_partition) != Role::NoReplica => {
+                self.create(cx, topic_partition)
+            }
+            Some(place) if cx.world.role(topic_partition) == Role::NoReplica => {
+                self.drop_replica(cx, topic_partition, place)
+            }
+            Some(Place::Leader(log_key) | Place::Follower(log_key)) => lead_or_follow(cx, log_key),
             _ => {}
         }
     }
@@ -134,7 +147,7 @@ impl Lifecycle {
         &mut self,
         cx: &mut Context<'_>,
         dir: DirIndex,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         log: Log<LogMemory>,
         report: RecoveryReport,
         name: Arc<TopicName>,
@@ -146,27 +159,28 @@ impl Lifecycle {
             report.lost_below_recovery_point || is_synced && log.end_offset() < high_watermark;
         // The settings may have changed while the log was being opened.
         let (rules, config) = cx.world.settings_of(&name.name);
-        let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
+        let mut partition = Partition::new(name, topic_partition.index, rules, log, high_watermark);
         partition.log.reconfigure(config);
         partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
-        if let Some(leader) = self.closed[dir].leader(of) {
+        if let Some(leader) = self.closed[dir].leader(topic_partition) {
             cx.make_room_for_records(leader.unwritten_bytes());
             let now_ms = cx.core.wall_ms();
-            let epoch = cx.world.leader_epoch(of.topic, of.index);
+            let epoch = cx.world.leader_epoch(topic_partition.topic, topic_partition.index);
             partition.restore_pushed(now_ms, &mut PoolMemory(cx.core.pool()), leader, epoch)?;
         }
-        if let Some(leader) = self.closed[dir].forget(of) {
+        if let Some(leader) = self.closed[dir].forget(topic_partition) {
             partition.resume(leader);
         }
-        let mut hosted = Hosted::new(of, dir, partition);
+        let mut hosted = Hosted::new(topic_partition, dir, partition);
         // The report of a stranded log does not say whether its journal was intact.
-        hosted.is_damaged = cx.disk.dirs[dir].fences.stranded.remove(&of).is_some() || is_damaged;
-        hosted.is_damaged |= self.suspects.remove(&of);
-        let slot = cx.logs.insert(hosted);
+        hosted.is_damaged =
+            cx.disk.dirs[dir].fences.stranded.remove(&topic_partition).is_some() || is_damaged;
+        hosted.is_damaged |= self.suspects.remove(&topic_partition);
+        let log_key = cx.logs.insert(hosted);
         cx.reserve_descriptors(cx.logs.len());
-        lead_or_follow(cx, slot);
+        lead_or_follow(cx, log_key);
         if report.may_lack_segment {
-            cx.emit(Event::Verify(slot));
+            cx.emit(Event::Verify(log_key));
         }
         Ok(())
     }
@@ -176,67 +190,80 @@ impl Lifecycle {
         &mut self,
         cx: &mut Context<'_>,
         dir: DirIndex,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         hint: RecoveryHint,
         opened: Opened,
     ) {
-        let Some(topic) = cx.world.topics.with_id(of.topic) else {
-            return drop(self.closed[dir].forget(of));
+        let Some(topic) = cx.world.topics.with_id(topic_partition.topic) else {
+            return drop(self.closed[dir].forget(topic_partition));
         };
         let name = Arc::clone(&topic.name);
         let now_ms = cx.core.steady_ms();
         let retry_ms = match opened {
             Ok((log, report)) => {
-                let partition = partition_dir(&name.name, of.index);
-                log_recovery(&partition, &report, self.outages.contains(of));
-                let hosted = self.host(cx, dir, of, log, report, name, hint.high_watermark);
+                let partition = partition_dir(&name.name, topic_partition.index);
+                log_recovery(&partition, &report, self.outages.contains(topic_partition));
+                let hosted =
+                    self.host(cx, dir, topic_partition, log, report, name, hint.high_watermark);
                 let Err(error) = hosted else { return };
-                self.outages.went_offline(cx, of, Cause::Io, &error);
+                self.outages.went_offline(cx, topic_partition, Cause::Io, &error);
                 Some(now_ms + REOPEN_AFTER_MS)
             }
             Err(error) => {
-                self.outages.went_offline(cx, of, Cause::of_open_error(&error), &error);
+                self.outages.went_offline(
+                    cx,
+                    topic_partition,
+                    Cause::of_open_error(&error),
+                    &error,
+                );
                 retry_time(now_ms, &error)
             }
         };
-        self.closed[dir].fail(of, hint, retry_ms);
-        cx.world.set_place(of, Place::Failed);
+        self.closed[dir].fail(topic_partition, hint, retry_ms);
+        cx.world.set_place(topic_partition, Place::Failed);
     }
 
     /// Gives the helper threads of a directory the next logs to open.
     fn open_next(&mut self, cx: &mut Context<'_>, dir: DirIndex) {
-        while let Some(of) = self.closed[dir].next_queued() {
+        while let Some(topic_partition) = self.closed[dir].next_queued() {
             let closed = &mut self.closed[dir];
-            let Some(name) = cx.world.topics.with_id(of.topic).map(|it| Arc::clone(&it.name))
+            let Some(name) =
+                cx.world.topics.with_id(topic_partition.topic).map(|it| Arc::clone(&it.name))
             else {
                 // Its topic was deleted meanwhile.
-                closed.forget(of);
+                closed.forget(topic_partition);
                 continue;
             };
-            let Some(hint) = closed.hint(of) else { continue };
-            if tiered::is_withheld(cx, of) {
+            let Some(hint) = closed.hint(topic_partition) else { continue };
+            if tiered::is_withheld(cx, topic_partition) {
                 // A new replica has no files that would need recovery.
-                let clean = closed.is_new(of);
-                self.withhold(cx, dir, of, RecoveryHint { clean, ..hint });
+                let clean = closed.is_new(topic_partition);
+                self.withhold(cx, dir, topic_partition, RecoveryHint { clean, ..hint });
                 continue;
             }
-            let open: Box<dyn FnOnce(&LogDir) -> Opened + Send> = match closed.begin_attempt(of) {
-                Some(Attempt::Truncate(it)) => {
-                    Box::new(move |log_dir| it.0.truncate(&mut log_dir.blocking(), it.1))
-                }
-                Some(Attempt::Open { hint, promised_offset }) => {
-                    Box::new(opening(cx, &name, of, hint, promised_offset))
-                }
-                Some(Attempt::Switch(log)) => {
-                    self.moves.switch(cx, of, *log);
-                    continue;
-                }
-                None => continue,
-            };
-            let fence =
-                fence(cx, dir, of, partition_dir(&name.name, of.index), hint.recovery_point);
+            let open: Box<dyn FnOnce(&LogDir) -> Opened + Send> =
+                match closed.begin_attempt(topic_partition) {
+                    Some(Attempt::Truncate(it)) => {
+                        Box::new(move |log_dir| it.0.truncate(&mut log_dir.blocking(), it.1))
+                    }
+                    Some(Attempt::Open { hint, promised_offset }) => {
+                        Box::new(opening(cx, &name, topic_partition, hint, promised_offset))
+                    }
+                    Some(Attempt::Switch(log)) => {
+                        self.moves.switch(cx, topic_partition, *log);
+                        continue;
+                    }
+                    None => continue,
+                };
+            let fence = fence(
+                cx,
+                dir,
+                topic_partition,
+                partition_dir(&name.name, topic_partition.index),
+                hint.recovery_point,
+            );
             let dirs = Arc::clone(&cx.shared.dirs);
-            let moved = self.moves.decided(of);
+            let moved = self.moves.decided(topic_partition);
             cx.spawn(dir, Queue::Unordered, move || {
                 let log_dir = &dirs.open[dir];
                 let prepared = log_dir.check_mounted();
@@ -246,7 +273,7 @@ impl Lifecycle {
                     error: disk_error(&error),
                 });
                 let opened = prepared.and_then(|()| fence()).and_then(|()| open(log_dir));
-                Completion::LogOpened(dir, of, Box::new(opened))
+                Completion::LogOpened(dir, topic_partition, Box::new(opened))
             });
         }
     }
@@ -256,70 +283,77 @@ impl Lifecycle {
         &mut self,
         cx: &mut Context<'_>,
         dir: DirIndex,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         opened: Opened,
     ) {
-        self.end_attempt(cx, dir, of);
+        self.end_attempt(cx, dir, topic_partition);
         // The replica may have been taken from this node meanwhile.
-        let Some(hint) = self.closed[dir].hint(of) else { return };
+        let Some(hint) = self.closed[dir].hint(topic_partition) else { return };
         if opened.is_ok() {
-            self.moves.opened(cx, of);
+            self.moves.opened(cx, topic_partition);
         }
-        if tiered::is_withheld(cx, of) {
-            self.withhold(cx, dir, of, RecoveryHint { clean: false, ..hint })
+        if tiered::is_withheld(cx, topic_partition) {
+            self.withhold(cx, dir, topic_partition, RecoveryHint { clean: false, ..hint })
         } else {
-            self.place_opened(cx, dir, of, hint, opened)
+            self.place_opened(cx, dir, topic_partition, hint, opened)
         }
     }
 
-    fn end_attempt(&mut self, cx: &mut Context<'_>, dir: DirIndex, of: TopicPartition) {
-        if let Some(deleted) = self.closed[dir].end_attempt(of) {
-            remove_dir(cx, dir, &deleted, of);
+    fn end_attempt(
+        &mut self,
+        cx: &mut Context<'_>,
+        dir: DirIndex,
+        topic_partition: TopicPartition,
+    ) {
+        if let Some(deleted) = self.closed[dir].end_attempt(topic_partition) {
+            remove_dir(cx, dir, &deleted, topic_partition);
         }
         self.open_next(cx, dir);
     }
 
     /// After a commit, reports a failed log or removes a deleted one.
-    pub fn after_commit(&mut self, cx: &mut Context<'_>, slot: LogKey) {
+    pub fn after_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let now_ms = cx.core.steady_ms();
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         if hosted.partition.log.ops_in_flight() == 0 && hosted.partition.log.is_failed() {
             hosted.files.clear();
         }
         if let (Some(&failure), None) = (hosted.partition.log.failure(), hosted.failed_ms) {
             hosted.failed_ms = Some(now_ms);
-            let of = hosted.of;
-            self.outages.went_offline(cx, of, Cause::of_failure(&failure), &failure);
-            cx.emit(Event::LogFailed(slot));
-            cx.emit(Event::Resigned(slot));
+            let topic_partition = hosted.topic_partition;
+            self.outages.went_offline(cx, topic_partition, Cause::of_failure(&failure), &failure);
+            cx.emit(Event::LogFailed(log_key));
+            cx.emit(Event::Resigned(log_key));
         }
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let log = &hosted.partition.log;
         let dir = hosted.dir;
         match hosted.partition.requested_truncation() {
             _ if !hosted.partition.is_quiet() || hosted.is_being_rescued => {}
-            _ if hosted.deleted && !self.closed[dir].is_withheld(hosted.of) => {
-                self.remove_log(cx, slot)
+            _ if hosted.deleted && !self.closed[dir].is_withheld(hosted.topic_partition) => {
+                self.remove_log(cx, log_key)
             }
             _ if log.needs_journal() && hosted.deleted && log.is_failed() => {
-                cx.disk.dirs[dir].fences.stranded.insert(hosted.of, None);
-                self.remove_log(cx, slot);
+                cx.disk.dirs[dir].fences.stranded.insert(hosted.topic_partition, None);
+                self.remove_log(cx, log_key);
             }
             _ if log.needs_journal() => {}
-            _ if hosted.deleted => self.remove_log(cx, slot),
+            _ if hosted.deleted => self.remove_log(cx, log_key),
             _ if log.is_failed() || cx.world.stopping => {}
-            Some(truncation) => self.truncate(cx, slot, truncation),
-            None if hosted.is_switching() => self.begin_switch(cx, slot),
+            Some(truncation) => self.truncate(cx, log_key, truncation),
+            None if hosted.is_switching() => self.begin_switch(cx, log_key),
             None => {}
         }
     }
 
     /// Takes a follower's log out of service to truncate it, and saves its lowered checkpoints.
-    fn truncate(&mut self, cx: &mut Context<'_>, slot: LogKey, truncation: Truncation) {
-        let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
+    fn truncate(&mut self, cx: &mut Context<'_>, log_key: LogKey, truncation: Truncation) {
+        let Some(mut hosted) = take_out(cx, log_key, ErrorCode::NotLeaderOrFollower) else {
+            return;
+        };
         let offset = truncation.offset();
         let dir = hosted.dir;
-        let (of, mut end) = hosted.report_offsets();
+        let (topic_partition, mut end) = hosted.report_offsets();
         let log = hosted.partition.log;
         let partition = log.dir().display();
         let log_end = log.end_offset();
@@ -338,11 +372,11 @@ impl Lifecycle {
             }
             false => {}
         }
-        self.closed[dir].truncate(of, log, truncation, &mut end);
-        cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![(of, end)]));
+        self.closed[dir].truncate(topic_partition, log, truncation, &mut end);
+        cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![(topic_partition, end)]));
         cx.post(
             ShardId::FIRST,
-            Message::SaveCheckpoints(dir, AfterCheckpoint::Truncation(dir, of)),
+            Message::SaveCheckpoints(dir, AfterCheckpoint::Truncation(dir, topic_partition)),
         );
     }
 
@@ -351,10 +385,10 @@ impl Lifecycle {
         &mut self,
         cx: &mut Context<'_>,
         dir: DirIndex,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         is_saved: bool,
     ) {
-        self.closed[dir].checkpoints_saved(cx.core.steady_ms(), of, is_saved);
+        self.closed[dir].checkpoints_saved(cx.core.steady_ms(), topic_partition, is_saved);
         self.open_next(cx, dir);
     }
 
@@ -362,8 +396,8 @@ impl Lifecycle {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.reopen_failed_logs(cx);
         if !cx.world.stopping {
-            for of in std::mem::take(&mut self.unplaced) {
-                self.create(cx, of);
+            for topic_partition in std::mem::take(&mut self.unplaced) {
+                self.create(cx, topic_partition);
             }
         }
         self.leave_failed_targets(cx);
@@ -379,32 +413,34 @@ impl Lifecycle {
                 && hosted.partition.may_reopen()
                 && !hosted.is_being_rescued
         };
-        let slots: Vec<LogKey> = cx.logs.keys().collect();
-        for slot in slots {
-            let Some(hosted) = cx.logs.get_mut(slot).filter(|it| due(it)) else { continue };
+        let log_keys: Vec<LogKey> = cx.logs.keys().collect();
+        for log_key in log_keys {
+            let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| due(it)) else { continue };
             if !hosted.partition.log.needs_journal() {
-                self.reopen(cx, slot);
+                self.reopen(cx, log_key);
             } else if !cx.world.stopping {
                 hosted.is_being_rescued = true;
                 let rescue = hosted.partition.log.rescue();
                 let dir = hosted.dir;
                 let mut disk = cx.shared.dirs.open[dir].blocking();
-                let job = move || Completion::Rescued(slot, rescue.run(&mut disk));
+                let job = move || Completion::Rescued(log_key, rescue.run(&mut disk));
                 cx.spawn(dir, Queue::Unordered, job);
             }
         }
         for dir in DirIndex::all(self.closed.len()) {
-            let exists = |of: TopicPartition| cx.world.topics.with_id(of.topic).is_some();
+            let exists = |topic_partition: TopicPartition| {
+                cx.world.topics.with_id(topic_partition.topic).is_some()
+            };
             self.closed[dir].retry(cx.core.steady_ms(), exists);
             self.open_next(cx, dir);
         }
     }
 
-    fn reopen(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        if cx.logs.get(slot).is_some_and(|it| !it.deleted)
-            && let Some(hosted) = take_out(cx, slot, ErrorCode::KafkaStorageError)
+    fn reopen(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        if cx.logs.get(log_key).is_some_and(|it| !it.deleted)
+            && let Some(hosted) = take_out(cx, log_key, ErrorCode::KafkaStorageError)
         {
-            self.closed[hosted.dir].reopen(hosted.of, hosted.partition);
+            self.closed[hosted.dir].reopen(hosted.topic_partition, hosted.partition);
         }
     }
 
@@ -412,17 +448,17 @@ impl Lifecycle {
     pub fn rescued(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         flush: Option<Result<(), DiskError>>,
     ) {
-        cx.logs.touch(slot);
-        let hosted = cx.logs.get_mut(slot).expect("a log stays while it is rescued");
+        cx.logs.touch(log_key);
+        let hosted = cx.logs.get_mut(log_key).expect("a log stays while it is rescued");
         hosted.is_being_rescued = false;
         let Some(flush) = flush else { return };
         hosted.partition.log.rescued(flush);
         if flush.is_ok() && hosted.partition.may_reopen() && !cx.world.stopping {
             let dir = hosted.dir;
-            self.reopen(cx, slot);
+            self.reopen(cx, log_key);
             self.open_next(cx, dir);
         }
     }
@@ -437,36 +473,46 @@ impl Lifecycle {
             cx.counters.gone.add(&counts);
         }
         for (index, place) in (0..).zip(&topic.places) {
-            let of = TopicPartition { topic: id, index };
+            let topic_partition = TopicPartition { topic: id, index };
             let code = ErrorCode::UnknownTopicOrPartition;
             if !matches!(place, Place::OtherShard(_) | Place::NoReplica)
-                && let Some(dir) = self.give_up_home(cx, of)
+                && let Some(dir) = self.give_up_home(cx, topic_partition)
             {
-                self.drop_log(cx, dir, of, &topic.name, *place, code);
+                self.drop_log(cx, dir, topic_partition, &topic.name, *place, code);
             }
         }
     }
 
     /// A reassignment has taken a replica from this node.
-    fn drop_replica(&mut self, cx: &mut Context<'_>, of: TopicPartition, place: Place) {
-        let topic = cx.world.topics.with_id(of.topic).map(|topic| Arc::clone(&topic.name));
+    fn drop_replica(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        place: Place,
+    ) {
+        let topic =
+            cx.world.topics.with_id(topic_partition.topic).map(|topic| Arc::clone(&topic.name));
         let (Some(topic), false) =
             (topic, matches!(place, Place::OtherShard(_) | Place::NoReplica))
         else {
             return;
         };
-        if let Some(dir) = self.give_up_home(cx, of) {
-            self.closed[dir].forget_replica(of);
-            self.drop_log(cx, dir, of, &topic, place, ErrorCode::NotLeaderOrFollower);
+        if let Some(dir) = self.give_up_home(cx, topic_partition) {
+            self.closed[dir].forget_replica(topic_partition);
+            self.drop_log(cx, dir, topic_partition, &topic, place, ErrorCode::NotLeaderOrFollower);
         }
-        cx.world.set_place(of, Place::NoReplica);
+        cx.world.set_place(topic_partition, Place::NoReplica);
     }
 
     /// Forgets where a replica is that leaves this node, and returns its directory if it has one.
-    fn give_up_home(&mut self, cx: &mut Context<'_>, of: TopicPartition) -> Option<DirIndex> {
-        self.unplaced.remove(&of);
-        self.moves.abandon(cx, of);
-        cx.shared.dirs.homes().remove(of).map(|home| home.dir)
+    fn give_up_home(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+    ) -> Option<DirIndex> {
+        self.unplaced.remove(&topic_partition);
+        self.moves.abandon(cx, topic_partition);
+        cx.shared.dirs.homes().remove(topic_partition).map(|home| home.dir)
     }
 
     /// Schedules a log for removal once it has no operation in flight. Requests that wait for the
@@ -475,41 +521,41 @@ impl Lifecycle {
         &mut self,
         cx: &mut Context<'_>,
         dir: DirIndex,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         topic: &Arc<TopicName>,
         place: Place,
         code: ErrorCode,
     ) {
-        let slot = match place {
+        let log_key = match place {
             Place::OtherShard(_) | Place::NoReplica => return,
-            Place::Leader(slot) | Place::Follower(slot) => slot,
+            Place::Leader(log_key) | Place::Follower(log_key) => log_key,
             Place::Opening | Place::Failed => {
-                if self.closed[dir].begin_removal(of, topic) {
-                    remove_dir(cx, dir, topic, of);
+                if self.closed[dir].begin_removal(topic_partition, topic) {
+                    remove_dir(cx, dir, topic, topic_partition);
                 }
                 return;
             }
         };
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         hosted.deleted = true;
-        self.closed[dir].begin_removal(of, topic);
+        self.closed[dir].begin_removal(topic_partition, topic);
         let mut advanced = Advanced::default();
         hosted.partition.fail(code, &mut advanced);
-        cx.emit(Event::Advanced(slot, advanced));
-        cx.emit(Event::Resigned(slot));
-        cx.logs.touch(slot);
+        cx.emit(Event::Advanced(log_key, advanced));
+        cx.emit(Event::Resigned(log_key));
+        cx.logs.touch(log_key);
     }
 
     /// Removes a deleted log with nothing in flight.
-    fn remove_log(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        let Some(hosted) = cx.logs.remove(slot) else { return };
+    fn remove_log(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(hosted) = cx.logs.remove(log_key) else { return };
 
-        cx.disk.handles.close_readers(slot);
+        cx.disk.handles.close_readers(log_key);
         cx.counters.gone.add(&hosted.counts);
-        if self.closed[hosted.dir].is_withheld(hosted.of) {
+        if self.closed[hosted.dir].is_withheld(hosted.topic_partition) {
             Lifecycle::close_withheld(cx, hosted)
         } else {
-            remove_dir(cx, hosted.dir, &hosted.partition.topic, hosted.of)
+            remove_dir(cx, hosted.dir, &hosted.partition.topic, hosted.topic_partition)
         }
     }
 
@@ -527,13 +573,14 @@ impl Lifecycle {
             let unopened =
                 places.filter(|(place, _)| matches!(place, Place::Opening | Place::Failed));
             unopened.filter_map(|(_, index)| {
-                let of = TopicPartition { topic: topic.name.id, index };
-                let dir = cx.shared.dirs.dir_of(of)?;
-                let hint = self.closed[dir].hint(of).unwrap_or_default();
+                let topic_partition = TopicPartition { topic: topic.name.id, index };
+                let dir = cx.shared.dirs.dir_of(topic_partition)?;
+                let hint = self.closed[dir].hint(topic_partition).unwrap_or_default();
                 let end = PartitionEnd::unopened(&topic.name.name, index, hint);
-                let clean = hint.clean && self.closed[dir].is_withheld(of);
-                let needs_journal = cx.disk.dirs[dir].fences.stranded.contains_key(&of);
-                Some(ClosedLog { of, end, clean, needs_journal, history: None })
+                let clean = hint.clean && self.closed[dir].is_withheld(topic_partition);
+                let needs_journal =
+                    cx.disk.dirs[dir].fences.stranded.contains_key(&topic_partition);
+                Some(ClosedLog { topic_partition, end, clean, needs_journal, history: None })
             })
         });
         unopened.collect()
@@ -542,22 +589,33 @@ impl Lifecycle {
     /// Takes the checkpoint offsets of logs that could not be opened, unless they were already
     /// reported.
     pub fn take_unreported(&mut self, cx: &Context<'_>) -> Vec<(TopicPartition, PartitionEnd)> {
-        let end = |(of, hint): (TopicPartition, _)| {
-            let topic = cx.world.topics.with_id(of.topic)?;
-            Some((of, PartitionEnd::unopened(&topic.name.name, of.index, hint)))
+        let end = |(topic_partition, hint): (TopicPartition, _)| {
+            let topic = cx.world.topics.with_id(topic_partition.topic)?;
+            Some((
+                topic_partition,
+                PartitionEnd::unopened(&topic.name.name, topic_partition.index, hint),
+            ))
         };
         self.closed.iter_mut().flat_map(ClosedLogs::take_unreported).filter_map(end).collect()
     }
 }
 
-fn remove_dir(cx: &mut Context<'_>, dir: DirIndex, topic: &TopicName, of: TopicPartition) {
-    let name = partition_dir(&topic.name, of.index);
-    let marked = datadir::delete_dir(&topic.name, of.index, random_uuid());
+fn remove_dir(
+    cx: &mut Context<'_>,
+    dir: DirIndex,
+    topic: &TopicName,
+    topic_partition: TopicPartition,
+) {
+    let name = partition_dir(&topic.name, topic_partition.index);
+    let marked = datadir::delete_dir(&topic.name, topic_partition.index, random_uuid());
     let log_dir = &cx.shared.dirs.open[dir];
     let deleted = Arc::clone(&log_dir.deleted);
     let mut disk = log_dir.blocking();
     // The replica may return to another directory, whose log does not need these entries.
-    let fence = cx.disk.dirs[dir].fences.for_removal(of).filter(|_| cx.shared.dirs.are_several());
+    let fence = cx.disk.dirs[dir]
+        .fences
+        .for_removal(topic_partition)
+        .filter(|_| cx.shared.dirs.are_several());
     cx.spawn(dir, Queue::Ordered, move || {
         if let Some(Err(error)) = fence.map(|(fence, previous)| fence.write(&mut disk, previous)) {
             tracing::warn!(partition = name, %error, "a removed log's records stay in the journal");
@@ -571,23 +629,23 @@ fn remove_dir(cx: &mut Context<'_>, dir: DirIndex, topic: &TopicName, of: TopicP
 fn opening(
     cx: &Context<'_>,
     name: &Arc<TopicName>,
-    of: TopicPartition,
+    topic_partition: TopicPartition,
     hint: RecoveryHint,
     expected: i64,
 ) -> impl FnOnce(&LogDir) -> Opened + use<> {
     // If a replica that has lost records became leader, the others would truncate their copies.
     let is_checked = !cx.shared.config.is_single_node();
-    let partition = cx.world.image.partition(of.topic, of.index);
+    let partition = cx.world.image.partition(topic_partition.topic, topic_partition.index);
     let has_copies = partition.is_some_and(|it| it.replicas.len() > 1);
     let name = Arc::clone(name);
     let (_, config) = cx.world.settings_of(&name.name);
     move |log_dir| {
         // A new replica has promised nothing, and has no files to check.
         if has_copies && expected > 0 {
-            let dir = partition_dir(&name.name, of.index);
+            let dir = partition_dir(&name.name, topic_partition.index);
             check_start(&mut log_dir.blocking(), &dir, &config, hint, name.id)?;
         }
-        let opened = open_or_replace(log_dir, &name, of.index, config, hint)?;
+        let opened = open_or_replace(log_dir, &name, topic_partition.index, config, hint)?;
         match opened.0.end_offset() {
             end if is_checked && end < expected => Err(OpenError::RecordsLost { end, expected }),
             _ => Ok(opened),
@@ -600,14 +658,14 @@ fn opening(
 fn fence(
     cx: &mut Context<'_>,
     dir: DirIndex,
-    of: TopicPartition,
+    topic_partition: TopicPartition,
     name: String,
     recovery_point: i64,
 ) -> impl FnOnce() -> Result<(), OpenError> + use<> {
     let fences = &mut cx.disk.dirs[dir].fences;
     let mut disk = cx.shared.dirs.open[dir].blocking();
-    let fence = fences.next(of);
-    let stranded = fences.stranded.get(&of).cloned();
+    let fence = fences.next(topic_partition);
+    let stranded = fences.stranded.get(&topic_partition).cloned();
     move || {
         if let Some(leftover) = stranded {
             let restored =
@@ -621,25 +679,28 @@ fn fence(
 
 /// Removes a log from the table until it is reopened. Requests that wait for the log fail with
 /// `code`.
-fn take_out(cx: &mut Context<'_>, slot: LogKey, code: ErrorCode) -> Option<Hosted> {
-    let mut hosted = cx.logs.remove(slot)?;
+fn take_out(cx: &mut Context<'_>, log_key: LogKey, code: ErrorCode) -> Option<Hosted> {
+    let mut hosted = cx.logs.remove(log_key)?;
     let mut advanced = Advanced::default();
     hosted.partition.fail(code, &mut advanced);
-    cx.disk.handles.close_readers(slot);
-    cx.counters.apart.entry(hosted.of.topic).or_default().add(&hosted.counts);
-    cx.emit(Event::Advanced(slot, advanced));
-    cx.shared.dirs.homes().set_closed(hosted.of, hosted.partition.extent());
-    cx.world.set_place(hosted.of, Place::Opening);
+    cx.disk.handles.close_readers(log_key);
+    cx.counters.apart.entry(hosted.topic_partition.topic).or_default().add(&hosted.counts);
+    cx.emit(Event::Advanced(log_key, advanced));
+    cx.shared.dirs.homes().set_closed(hosted.topic_partition, hosted.partition.extent());
+    cx.world.set_place(hosted.topic_partition, Place::Opening);
     Some(hosted)
 }
 
 /// Gives an open partition its role, leader epoch and replicas from the image. A coordinator lasts
 /// for one leader epoch: another leader may have written to its log between two of them.
-fn lead_or_follow(cx: &mut Context<'_>, slot: LogKey) {
-    let Some(hosted) = cx.logs.get_mut(slot) else { return };
-    let of = hosted.of;
+fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
+    let Some(hosted) = cx.logs.get_mut(log_key) else { return };
+    let topic_partition = hosted.topic_partition;
     let partition = &mut hosted.partition;
-    let Some(metadata) = cx.world.image.partition(of.topic, of.index) else { return };
+    let Some(metadata) = cx.world.image.partition(topic_partition.topic, topic_partition.index)
+    else {
+        return;
+    };
     hosted.partition_epoch = metadata.partition_epoch;
     let led = partition.is_leader();
     let mut advanced = Advanced::default();
@@ -657,22 +718,25 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: LogKey) {
     }
     let is_tiered = partition.tier.is_some();
     // A leader that resumes with a reopened log has lost its coordinator.
-    let is_new = has_changed || cx.world.place(of) != Some(Place::Leader(slot));
-    cx.world.set_place(of, if leads { Place::Leader(slot) } else { Place::Follower(slot) });
+    let is_new = has_changed || cx.world.place(topic_partition) != Some(Place::Leader(log_key));
+    cx.world.set_place(
+        topic_partition,
+        if leads { Place::Leader(log_key) } else { Place::Follower(log_key) },
+    );
     if is_tiered {
-        cx.emit(Event::TierRole(slot));
+        cx.emit(Event::TierRole(log_key));
     }
     if has_changed && led {
-        cx.emit(Event::Resigned(slot));
+        cx.emit(Event::Resigned(log_key));
     }
     if let Some(leader) = followed.filter(|_| has_changed) {
-        cx.emit(Event::Follow(of, leader));
+        cx.emit(Event::Follow(topic_partition, leader));
     }
     if is_new && leads {
-        cx.emit(Event::Elected(slot));
+        cx.emit(Event::Elected(log_key));
     }
-    cx.emit(Event::Advanced(slot, advanced));
-    cx.logs.touch(slot);
+    cx.emit(Event::Advanced(log_key, advanced));
+    cx.logs.touch(log_key);
 }
 
 /// Opens and recovers a log before the shards start. It blocks. `has_copies` says that the log

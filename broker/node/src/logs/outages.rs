@@ -37,35 +37,38 @@ impl Outages {
     }
 
     /// Whether the partition is offline.
-    pub fn contains(&self, of: TopicPartition) -> bool {
-        self.partitions.contains_key(&of)
+    pub fn contains(&self, topic_partition: TopicPartition) -> bool {
+        self.partitions.contains_key(&topic_partition)
     }
 
     /// Whether a partition's volume has room for more than a few writes.
-    fn has_space(&self, cx: &Context<'_>, of: TopicPartition) -> bool {
+    fn has_space(&self, cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
         let free_bytes = |dir: DirIndex| cx.shared.dirs.open[dir].space.figures().free_bytes;
-        cx.shared.dirs.dir_of(of).is_some_and(|dir| free_bytes(dir) >= SPACE_BYTES_MIN)
+        cx.shared.dirs.dir_of(topic_partition).is_some_and(|dir| free_bytes(dir) >= SPACE_BYTES_MIN)
     }
 
-    fn dir_of(&self, cx: &Context<'_>, of: TopicPartition) -> Option<String> {
-        cx.world.topics.with_id(of.topic).map(|topic| partition_dir(&topic.name.name, of.index))
+    fn dir_of(&self, cx: &Context<'_>, topic_partition: TopicPartition) -> Option<String> {
+        cx.world
+            .topics
+            .with_id(topic_partition.topic)
+            .map(|topic| partition_dir(&topic.name.name, topic_partition.index))
     }
 
     /// A partition's log has failed, or could not be opened.
     pub fn went_offline(
         &mut self,
         cx: &mut Context<'_>,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         cause: Cause,
         error: &dyn Display,
     ) {
-        let Some(partition) = self.dir_of(cx, of) else { return };
-        self.partitions.insert(of, cx.core.now());
+        let Some(partition) = self.dir_of(cx, topic_partition) else { return };
+        self.partitions.insert(topic_partition, cx.core.now());
         let is_news = self.is_news(cause, cx.core.now());
-        if cx.world.offline.cause(of.topic, of.index) == Some(cause) {
+        if cx.world.offline.cause(topic_partition.topic, topic_partition.index) == Some(cause) {
             return;
         }
-        cx.world.offline.set(of, Some(cause));
+        cx.world.offline.set(topic_partition, Some(cause));
         cx.counters.faults.failures += 1;
         // A cause that affects the whole volume is logged for the first partition only.
         if is_news || cause.may_be_loss() || cause == Cause::BadDirectory {
@@ -75,8 +78,11 @@ impl Outages {
 
     /// The directories of this shard's offline partitions, with the causes.
     pub fn offline_partitions(&self, cx: &Context<'_>) -> Vec<(Cause, String)> {
-        let named = |of: &TopicPartition| {
-            cx.world.offline.cause(of.topic, of.index).zip(self.dir_of(cx, *of))
+        let named = |topic_partition: &TopicPartition| {
+            cx.world
+                .offline
+                .cause(topic_partition.topic, topic_partition.index)
+                .zip(self.dir_of(cx, *topic_partition))
         };
         self.partitions.keys().filter_map(named).collect()
     }
@@ -93,23 +99,28 @@ impl Outages {
         if self.partitions.is_empty() {
             return;
         }
-        for (of, failed_at) in self.partitions.clone() {
-            let is_over = match cx.world.place(of) {
-                Some(Place::Leader(slot) | Place::Follower(slot)) => {
-                    let failure = cx.logs.get(slot).and_then(|it| it.partition.log.failure());
+        for (topic_partition, failed_at) in self.partitions.clone() {
+            let is_over = match cx.world.place(topic_partition) {
+                Some(Place::Leader(log_key) | Place::Follower(log_key)) => {
+                    let failure = cx.logs.get(log_key).and_then(|it| it.partition.log.failure());
                     if let Some(&failure) = failure {
                         // A flush may have failed after the first error.
-                        self.went_offline(cx, of, Cause::of_failure(&failure), &failure);
+                        self.went_offline(
+                            cx,
+                            topic_partition,
+                            Cause::of_failure(&failure),
+                            &failure,
+                        );
                         continue;
                     }
-                    self.has_space(cx, of) && cx.core.now() >= failed_at + QUIET_PERIOD
+                    self.has_space(cx, topic_partition) && cx.core.now() >= failed_at + QUIET_PERIOD
                 }
                 Some(Place::Opening | Place::Failed) => false,
                 Some(Place::OtherShard(_) | Place::NoReplica) | None => true,
             };
             if is_over {
-                self.partitions.remove(&of);
-                cx.world.offline.set(of, None);
+                self.partitions.remove(&topic_partition);
+                cx.world.offline.set(topic_partition, None);
             }
         }
         if self.partitions.is_empty() {

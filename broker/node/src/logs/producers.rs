@@ -54,8 +54,8 @@ impl ProducerUpkeep {
     }
 
     /// Counts a log's producers after something was done with it.
-    pub fn count_producers(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    pub fn count_producers(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let log = &mut hosted.partition.log;
         let evicted = log.take_evicted_producers();
         if evicted > 0 {
@@ -71,11 +71,11 @@ impl ProducerUpkeep {
 
     /// Remembers a log that is taking a producer snapshot, so that the snapshot continues in the
     /// next turn.
-    pub fn note_encoding(&mut self, cx: &Context<'_>, slot: LogKey) {
+    pub fn note_encoding(&mut self, cx: &Context<'_>, log_key: LogKey) {
         let is_encoding =
-            cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot());
-        if is_encoding && !self.encoding.contains(&slot) {
-            self.encoding.push(slot);
+            cx.logs.get(log_key).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot());
+        if is_encoding && !self.encoding.contains(&log_key) {
+            self.encoding.push(log_key);
         }
     }
 
@@ -85,24 +85,24 @@ impl ProducerUpkeep {
         let budget = cx.account.limit(Use::Producers) / PRODUCER_BYTES;
         let mut before_round = usize::MAX;
         while cx.logs.producers_count > budget {
-            let Some(slot) = self.to_evict.pop_front() else {
+            let Some(log_key) = self.to_evict.pop_front() else {
                 if cx.logs.producers_count >= before_round {
                     return;
                 }
                 before_round = cx.logs.producers_count;
-                let known = cx.logs.keys().filter(|slot| {
-                    cx.logs.get(*slot).is_some_and(|hosted| hosted.producers_counted > 0)
+                let known = cx.logs.keys().filter(|log_key| {
+                    cx.logs.get(*log_key).is_some_and(|hosted| hosted.producers_counted > 0)
                 });
                 self.to_evict = known.collect();
                 continue;
             };
             let mean = cx.logs.producers_count / cx.logs.len().max(1);
-            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
             let count = hosted.producers_counted;
             if count >= mean {
                 hosted.partition.log.evict_producers(count.div_ceil(EVICTED_SHARE));
             }
-            self.count_producers(cx, slot);
+            self.count_producers(cx, log_key);
         }
     }
 
@@ -110,8 +110,9 @@ impl ProducerUpkeep {
     /// not stall producers.
     fn begin_checkpoints(&mut self, cx: &mut Context<'_>) {
         self.due = cx.logs.keys().collect();
-        let growth =
-            |slot| Some((slot, cx.logs.get(slot)?.partition.log.bytes_since_checkpoint()?));
+        let growth = |log_key| {
+            Some((log_key, cx.logs.get(log_key)?.partition.log.bytes_since_checkpoint()?))
+        };
         self.chosen = self.choice.next_round(cx.logs.keys().filter_map(growth).collect());
         // By its high watermark, a start notices the loss of a log that has had no checkpoint.
         Checkpoints::report_high_watermarks(cx, |_| true);
@@ -134,8 +135,8 @@ impl ProducerUpkeep {
     /// turns.
     pub fn step(&mut self, cx: &mut Context<'_>) {
         let logs = &cx.logs;
-        let is_encoding = |slot: &LogKey| {
-            logs.get(*slot).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot())
+        let is_encoding = |log_key: &LogKey| {
+            logs.get(*log_key).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot())
         };
         self.encoding.retain(is_encoding);
         for at in 0..self.encoding.len() {
@@ -146,23 +147,23 @@ impl ProducerUpkeep {
         while looks > 0
             && let Some(at) = self.next_at.filter(|at| *at <= cx.core.now())
             && self.encoding.len() < SNAPSHOTS_MAX
-            && let Some(slot) = self.due.pop_front()
+            && let Some(log_key) = self.due.pop_front()
         {
-            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
             let log = &mut hosted.partition.log;
             let is_through = log.expire_producers(now_ms, looks);
             looks = looks.saturating_sub(1 + log.producers().count());
             if !is_through {
-                self.due.push_front(slot);
+                self.due.push_front(log_key);
                 break;
             }
-            if self.chosen.remove(&slot) {
+            if self.chosen.remove(&log_key) {
                 log.checkpoint();
             } else {
                 log.write_all();
             }
             self.next_at = Some(at + self.spacing);
-            cx.logs.touch(slot);
+            cx.logs.touch(log_key);
         }
     }
 }

@@ -24,16 +24,17 @@ impl Pulse {
     /// Sends the membership thread a pulse for each log directory, unless one of its logs has made
     /// no progress since the last tick.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let waiting = cx.logs.keys().filter_map(|slot| {
-            let log = &cx.logs.get(slot)?.partition.log;
+        let waiting = cx.logs.keys().filter_map(|log_key| {
+            let log = &cx.logs.get(log_key)?.partition.log;
             // The errors of one log are no reason to give up the others.
             let may_have_error = log.is_failed() || log.awaits_checkpoint();
             let durable = log.durable_offset();
-            (durable < log.end_offset() && !may_have_error).then_some((slot, durable))
+            (durable < log.end_offset() && !may_have_error).then_some((log_key, durable))
         });
         let before = std::mem::replace(&mut self.waiting, waiting.collect());
-        let stuck = self.waiting.iter().filter(|(slot, durable)| before.get(slot) == Some(durable));
-        let stuck: BTreeSet<_> = stuck.map(|(slot, _)| cx.logs.dir_of(*slot)).collect();
+        let stuck =
+            self.waiting.iter().filter(|(log_key, durable)| before.get(log_key) == Some(durable));
+        let stuck: BTreeSet<_> = stuck.map(|(log_key, _)| cx.logs.dir_of(*log_key)).collect();
         for dir in DirIndex::all(cx.disk.dirs.len()).filter(|dir| !stuck.contains(dir)) {
             cx.shared
                 .cluster
@@ -47,19 +48,20 @@ impl Pulse {
 /// wait for a stuck shard, and all records with acks=1 would be lost until it arrives.
 fn resign_where_replaced(cx: &mut Context<'_>) {
     let Some(image) = cx.shared.cluster.stalled_image().clone() else { return };
-    for slot in cx.logs.keys().collect::<Vec<_>>() {
-        let Some(hosted) = cx.logs.get_mut(slot) else { continue };
-        let of = hosted.of;
+    for log_key in cx.logs.keys().collect::<Vec<_>>() {
+        let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
+        let topic_partition = hosted.topic_partition;
         let partition = &mut hosted.partition;
-        let is_replaced = image.partition(of.topic, of.index).is_some_and(|it| {
-            it.leader_epoch > partition.leader_epoch && it.leader != cx.shared.config.node_id
-        });
-        if is_replaced && cx.world.place(of) == Some(Place::Leader(slot)) {
+        let is_replaced =
+            image.partition(topic_partition.topic, topic_partition.index).is_some_and(|it| {
+                it.leader_epoch > partition.leader_epoch && it.leader != cx.shared.config.node_id
+            });
+        if is_replaced && cx.world.place(topic_partition) == Some(Place::Leader(log_key)) {
             let mut advanced = Advanced::default();
             partition.fail(ErrorCode::NotLeaderOrFollower, &mut advanced);
-            cx.world.set_place(of, Place::Follower(slot));
-            cx.emit(Event::Resigned(slot));
-            cx.emit(Event::Advanced(slot, advanced));
+            cx.world.set_place(topic_partition, Place::Follower(log_key));
+            cx.emit(Event::Resigned(log_key));
+            cx.emit(Event::Advanced(log_key, advanced));
         }
     }
 }

@@ -72,10 +72,10 @@ impl RetentionChecks {
             self.schedule_check(cx, "log.retention.check.interval.ms");
         }
         for _ in 0..LOGS_PER_TURN {
-            let Some(slot) = self.unchecked.pop_if(|_| self.paused_until_ms <= now_ms) else {
+            let Some(log_key) = self.unchecked.pop_if(|_| self.paused_until_ms <= now_ms) else {
                 break;
             };
-            let pause_ms = (check_log(cx, slot) * PAUSE_MS).min(PAUSE_MS_MAX);
+            let pause_ms = (check_log(cx, log_key) * PAUSE_MS).min(PAUSE_MS_MAX);
             self.paused_until_ms = now_ms + pause_ms as i64;
         }
         for dir in DirIndex::all(cx.disk.dirs.len()) {
@@ -124,9 +124,9 @@ impl RetentionChecks {
         }
     }
 
-    /// Queues the files that the log in `slot` has renamed to `.deleted`.
-    pub fn after_commit(cx: &mut Context<'_>, slot: LogKey) {
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    /// Queues the files that the log `log_key` has renamed to `.deleted`.
+    pub fn after_commit(cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let log = &mut hosted.partition.log;
         let due_ms =
             cx.core.steady_ms().saturating_add(log.config().retention.file_delete_delay_ms);
@@ -156,8 +156,8 @@ impl RetentionChecks {
 }
 
 /// Applies retention to one log, and returns how many segments have expired.
-fn check_log(cx: &mut Context<'_>, slot: LogKey) -> u64 {
-    let Some(hosted) = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted) else { return 0 };
+fn check_log(cx: &mut Context<'_>, log_key: LogKey) -> u64 {
+    let Some(hosted) = cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted) else { return 0 };
     let mut advanced = Advanced::default();
     let expired = hosted.partition.apply_retention(cx.core.wall_ms(), &mut advanced);
     let Some(Expired { by_size, by_time, bytes }) = expired else { return 0 };
@@ -169,7 +169,7 @@ fn check_log(cx: &mut Context<'_>, slot: LogKey) -> u64 {
     total.by_size += by_size;
     total.by_time += by_time;
     total.bytes += bytes;
-    cx.emit(Event::Advanced(slot, advanced));
-    cx.logs.touch(slot);
+    cx.emit(Event::Advanced(log_key, advanced));
+    cx.logs.touch(log_key);
     by_size + by_time
 }

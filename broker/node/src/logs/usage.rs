@@ -36,22 +36,25 @@ impl UsageMeter {
             Some(span_ms) => self.report(cx, span_ms as u64),
             None => {}
         }
-        let counted = |slot| Some((slot, cx.logs.get(slot)?.counts.bytes_in));
+        let counted = |log_key| Some((log_key, cx.logs.get(log_key)?.counts.bytes_in));
         self.bytes_in = cx.logs.keys().filter_map(counted).collect();
         self.began_ms = Some(now_ms);
     }
 
     fn report(&self, cx: &Context<'_>, span_ms: u64) {
-        let usage = |slot: LogKey| {
-            let hosted = cx.logs.get(slot)?;
-            let before = self.bytes_in.get(&slot).copied().unwrap_or(0);
+        let usage = |log_key: LogKey| {
+            let hosted = cx.logs.get(log_key)?;
+            let before = self.bytes_in.get(&log_key).copied().unwrap_or(0);
             let written = hosted.counts.bytes_in.saturating_sub(before);
-            let assigned = cx.world.image.partition(hosted.of.topic, hosted.of.index)?;
-            let is_wanted = cx.world.place(hosted.of) == Some(Place::Leader(slot))
+            let assigned = cx
+                .world
+                .image
+                .partition(hosted.topic_partition.topic, hosted.topic_partition.index)?;
+            let is_wanted = cx.world.place(hosted.topic_partition) == Some(Place::Leader(log_key))
                 || assigned.adding.contains(&cx.shared.config.node_id);
             is_wanted.then(|| PartitionUsage {
-                topic_id: hosted.of.topic,
-                partition_index: hosted.of.index,
+                topic_id: hosted.topic_partition.topic,
+                partition_index: hosted.topic_partition.index,
                 bytes: hosted.partition.log.size_bytes() as i64,
                 bytes_per_second: (written * 1000 / span_ms) as i64,
             })

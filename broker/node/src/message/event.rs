@@ -111,14 +111,14 @@ pub enum Event {
     Advanced(LogKey, Advanced),
     /// The reply to a piece of this connection's long request.
     PieceAnswered(ConnId, Box<Reply<Slice>>),
-    /// This node leads the partition in this slot, in a new epoch or with a newly opened log.
+    /// This node leads the partition with this key, in a new epoch or with a newly opened log.
     Elected(LogKey),
     /// A leadership has ended: its epoch is over, or the log has failed or is being deleted.
     Resigned(LogKey),
     /// This node follows the partition from the given leader, in a new epoch or with a newly opened
     /// log.
     Follow(TopicPartition, i32),
-    /// The tiered replica in this slot has been given its role.
+    /// The tiered replica with this key has been given its role.
     TierRole(LogKey),
     /// The leader of a tiered partition has compared its log with the bucket, and may serve now.
     Reconciled(TopicPartition),
@@ -133,7 +133,7 @@ pub enum Event {
     /// The broker of an inquiry must describe the ids that it has listed.
     DescribeListed(ListedInquiry),
     /// A coordinator has confirmed this epoch, but the log has an earlier transaction open.
-    Superseded { slot: LogKey, producer_id: i64, epoch: i16 },
+    Superseded { log_key: LogKey, producer_id: i64, epoch: i16 },
     /// Asks the share coordinator of a share partition, wherever it runs. Retriable errors are
     /// retried for about 10 seconds.
     AskShareState(StateCaller, ShareKey, StateRequest),
@@ -145,7 +145,7 @@ pub enum Event {
     SendShareState(i32, RemoteStateCall),
     /// The broker with this id, which may be this one, must be asked for the ends of its logs.
     FindEnds(i32, EndLookup),
-    /// An operation of the log in this slot has failed.
+    /// An operation of the log with this key has failed.
     LogFailed(LogKey),
     /// Asks the disk reader to read batches.
     Read(ColdRead),
@@ -153,13 +153,14 @@ pub enum Event {
     ReadDone(ReadFor, Result<Vec<Slice>, ErrorCode>),
     /// Something concerns the share partitions.
     Share(ShareEvent),
-    /// A read of the log in this slot has found a damaged batch at this offset. The read has ended.
+    /// A read of the log with this key has found a damaged batch at this offset. The read has
+    /// ended.
     Damaged(LogKey, i64, ReadFor),
     /// A read has found no records before the next segment, which begins at this offset.
     Gap(ColdRead, i64),
-    /// The log in this slot may be damaged, and should be checked.
+    /// The log with this key may be damaged, and should be checked.
     Verify(LogKey),
-    /// A damaged segment of the log in this slot was repaired.
+    /// A damaged segment of the log with this key was repaired.
     Repaired(LogKey),
     /// Asks for the next step of a timestamp search, if its client is still connected.
     Search(ColdRead),
@@ -167,7 +168,7 @@ pub enum Event {
     SearchDone { request: OffsetLookupKey, at: usize, found: Found },
     /// This coordinator has decided a transaction.
     WriteMarkers(Incarnation, Markers),
-    /// The coordinator in this slot needs the internal topics of a streams group.
+    /// The coordinator with this key needs the internal topics of a streams group.
     CreateTopics(LogKey, Box<TopicCreation>),
 }
 

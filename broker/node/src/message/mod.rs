@@ -173,7 +173,7 @@ pub struct RequestEntry {
     /// The position of this entry in the client's request.
     pub entry: u32,
     /// The partition that is addressed.
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The operation to perform.
     pub subrequest: PartitionRequest,
 }
@@ -194,9 +194,9 @@ pub enum AfterCheckpoint {
     Deletions { request: PartitionCallKey, entries: Vec<u32> },
     /// The truncation of a follower's log in this directory.
     Truncation(DirIndex, TopicPartition),
-    /// The last step of the move of the log that had this slot.
+    /// The last step of the move of the log that had this key.
     Move(LogKey),
-    /// The followers in these slots, which then report these log start offsets to their leaders.
+    /// The followers with these keys, which then report these log start offsets to their leaders.
     LogStarts(Vec<(LogKey, i64)>),
 }
 
@@ -278,10 +278,11 @@ pub enum Message {
     Subrequests { request: PartitionCallKey, entries: Vec<RequestEntry> },
     /// The answers to [`Message::Subrequests`], in any order.
     Answers { request: PartitionCallKey, answers: Vec<Answered> },
-    /// A request to the coordinator of partition `of`, which answers with [`Message::Coordinated`].
+    /// A request to the coordinator of partition `topic_partition`, which answers with
+    /// [`Message::Coordinated`].
     Coordinate {
         caller: CoordinatorCaller,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         subrequest: ringlog_coordinators::CoordinatorRequest,
     },
     /// The coordinator's answer.
@@ -310,7 +311,7 @@ impl From<ShareMessage> for Message {
 
 /// A helper thread's verdict on the first waiting batch of a partition.
 pub struct CheckedBatch {
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The batch as it must be stored.
     pub stored: Result<Vec<u8>, ProduceError>,
     /// The bytes that were decompressed.
@@ -328,7 +329,7 @@ pub enum Completion {
         job: FileJob,
         result: Result<Option<SegmentFile>, DiskError>,
     },
-    /// The result of [`ringlog_storage::Rescue::run`] for the log in this slot.
+    /// The result of [`ringlog_storage::Rescue::run`] for the log with this key.
     Rescued(LogKey, Result<Result<(), DiskError>, DiskError>),
     /// A background job that has moved about `bytes`.
     Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
@@ -340,10 +341,10 @@ pub enum Completion {
     DeadLetters(SharePartitionKey, Vec<u8>, Vec<i64>),
     /// A step of a read from the disk.
     Read(ColdRead, BlockingRead),
-    /// An index of aborted transactions was read for the log in `slot`.
+    /// An index of aborted transactions was read for the log `log_key`.
     AbortedIndex {
         entry_ref: FetchEntry,
-        slot: LogKey,
+        log_key: LogKey,
         search: AbortedSearch,
         plan: AbortedPlan,
         bytes: io::Result<Vec<u8>>,
@@ -356,7 +357,7 @@ pub enum Completion {
     Bucket(BucketJob),
     /// A job of a repair, with the check as the job has left it.
     Repair(SegmentCheck, RepairJob),
-    /// A job of the tiered replica in this slot.
+    /// A job of the tiered replica with this key.
     Tier(LogKey, TierJob),
     /// The bucket's answer to a download, or `None` if it has no such object.
     Download(Box<Download>, Option<Downloaded>),
@@ -380,7 +381,7 @@ pub enum Completion {
 /// The two directories of a log's move, and the names that it uses there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     pub source: DirIndex,
     pub target: DirIndex,
     pub names: MoveNames,

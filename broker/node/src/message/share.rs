@@ -29,7 +29,7 @@ pub enum Change {
 #[derive(Debug)]
 pub struct Portion {
     pub entry: u32,
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// Whether the fetch has begun with this partition.
     pub is_first: bool,
     /// The end of the last batch that the fetch has from this partition. A response must not have a

@@ -219,9 +219,9 @@ impl Parts {
         }
     }
 
-    /// Forwards the request of the coordinator in `slot` for a streams group's internal topics.
-    fn create_topics(&mut self, cx: &mut Context<'_>, slot: LogKey, creation: TopicCreation) {
-        let asker = Forwarder::Group(AskedTopics::new(slot, &creation));
+    /// Forwards the request of the coordinator `log_key` for a streams group's internal topics.
+    fn create_topics(&mut self, cx: &mut Context<'_>, log_key: LogKey, creation: TopicCreation) {
+        let asker = Forwarder::Group(AskedTopics::new(log_key, &creation));
         self.forward(cx, asker, api::forward::for_streams_group(creation));
     }
 
@@ -241,8 +241,8 @@ impl Parts {
             self.publisher.report(cx, &self.lifecycle, &self.checkpoints);
             if let Some(message) = cx.outbox.local.pop_front() {
                 self.message(cx, cx.world.shard, message);
-            } else if let Some(slot) = cx.logs.next_dirty() {
-                self.commit_log(cx, slot);
+            } else if let Some(log_key) = cx.logs.next_dirty() {
+                self.commit_log(cx, log_key);
             } else if self.disk.journals.write(cx) {
                 continue;
             } else if self.replication.pushing.has_work() {
@@ -268,7 +268,7 @@ impl Parts {
     /// Starts what the scheduler of a log directory has chosen.
     fn start_queued(&mut self, cx: &mut Context<'_>, dir: DirIndex, request: Queued) {
         match request {
-            Queued::Commit(slot, class) => self.disk.writer.start_commit(cx, slot, class),
+            Queued::Commit(log_key, class) => self.disk.writer.start_commit(cx, log_key, class),
             Queued::Read(read) if self.is_wanted(&read.purpose) => {
                 self.disk.reader.resume(cx, read)
             }
@@ -284,37 +284,37 @@ impl Parts {
         }
     }
 
-    fn commit_log(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    fn commit_log(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let mut advanced = std::mem::take(&mut self.advanced);
         hosted.partition.advance(&mut advanced);
-        self.replication.pushing.partition_changed(hosted.of);
+        self.replication.pushing.partition_changed(hosted.topic_partition);
         if let Some(leader) = hosted.partition.followed() {
-            self.peers.log_changed(hosted.of, leader);
+            self.peers.log_changed(hosted.topic_partition, leader);
         }
-        self.notify(cx, slot, &mut advanced);
+        self.notify(cx, log_key, &mut advanced);
         self.advanced = advanced;
-        upkeep::propose_isr(cx, slot);
-        self.partition_calls.check_deletions(cx, slot);
-        self.coordinators.progress(cx, slot);
-        self.disk.journals.offer(cx, slot);
-        self.disk.writer.commit(cx, slot);
-        self.flushes.after_commit(cx, slot);
-        RetentionChecks::after_commit(cx, slot);
-        self.producers.count_producers(cx, slot);
-        self.producers.note_encoding(cx, slot);
-        self.lifecycle.after_commit(cx, slot);
+        upkeep::propose_isr(cx, log_key);
+        self.partition_calls.check_deletions(cx, log_key);
+        self.coordinators.progress(cx, log_key);
+        self.disk.journals.offer(cx, log_key);
+        self.disk.writer.commit(cx, log_key);
+        self.flushes.after_commit(cx, log_key);
+        RetentionChecks::after_commit(cx, log_key);
+        self.producers.count_producers(cx, log_key);
+        self.producers.note_encoding(cx, log_key);
+        self.lifecycle.after_commit(cx, log_key);
     }
 
-    /// Notifies the fetches, produce requests and markers that wait for the partition in `slot`.
-    fn notify(&mut self, cx: &mut Context<'_>, slot: LogKey, advanced: &mut Advanced) {
+    /// Notifies the fetches, produce requests and markers that wait for the partition `log_key`.
+    fn notify(&mut self, cx: &mut Context<'_>, log_key: LogKey, advanced: &mut Advanced) {
         // Wake consumers first, so that an acknowledged record can be read on any connection.
         self.fetches.notify(cx, advanced);
-        self.shares.partitions.log_changed(cx, slot);
+        self.shares.partitions.log_changed(cx, log_key);
         for (waiter, error) in advanced.acknowledged.drain(..) {
             match waiter.what {
                 WaitsFor::Produce(request) => {
-                    self.produces.acknowledged(cx, slot, request, waiter, error)
+                    self.produces.acknowledged(cx, log_key, request, waiter, error)
                 }
                 WaitsFor::Marker(call) => {
                     let result =
@@ -367,8 +367,8 @@ impl Parts {
             Message::Answers { request, answers } => {
                 partition_calls.answered(cx, coordinators, request, answers);
             }
-            Message::Coordinate { caller, of, subrequest } => {
-                coordinators.asked(cx, from, caller, of, subrequest);
+            Message::Coordinate { caller, topic_partition, subrequest } => {
+                coordinators.asked(cx, from, caller, topic_partition, subrequest);
             }
             Message::Coordinated { caller, answer } => match caller {
                 CoordinatorCaller::Client(key, entry) => {
@@ -389,15 +389,17 @@ impl Parts {
                     self.coordinator_calls.share_offsets.listed(cx, key, at, answer);
                 }
             },
-            Message::CheckpointsSaved(dir, of, is_saved) => {
-                self.lifecycle.checkpoints_saved(cx, dir, of, is_saved)
+            Message::CheckpointsSaved(dir, topic_partition, is_saved) => {
+                self.lifecycle.checkpoints_saved(cx, dir, topic_partition, is_saved)
             }
-            Message::MovePrepared(slot, is_saved) => {
-                self.lifecycle.move_prepared(cx, slot, is_saved)
+            Message::MovePrepared(log_key, is_saved) => {
+                self.lifecycle.move_prepared(cx, log_key, is_saved)
             }
             Message::LogStartsSaved(starts) => self.peers.log_starts_saved(cx, starts),
             Message::RecoveryPoints(ends) => self.checkpoints.reported(cx, ends),
-            Message::SaveCheckpoints(dir, of) => self.checkpoints.save(cx, from, dir, of),
+            Message::SaveCheckpoints(dir, topic_partition) => {
+                self.checkpoints.save(cx, from, dir, topic_partition)
+            }
         }
     }
 
@@ -467,7 +469,9 @@ impl Parts {
             Completion::DeadLetters(key, batch, offsets) => {
                 self.shares.post.built(cx, key, batch, offsets)
             }
-            Completion::Rescued(slot, result) => self.lifecycle.rescued(cx, slot, result.ok()),
+            Completion::Rescued(log_key, result) => {
+                self.lifecycle.rescued(cx, log_key, result.ok())
+            }
             Completion::Background { ticket, bytes, result } => {
                 cx.end_ticket(ticket, bytes);
                 self.completed(cx, *result);
@@ -478,20 +482,24 @@ impl Parts {
                     self.search(cx, read);
                 }
             }
-            Completion::AbortedIndex { entry_ref, slot, search, plan, bytes } => {
-                self.fetches.on_index_read(cx, entry_ref, slot, search, plan, bytes);
+            Completion::AbortedIndex { entry_ref, log_key, search, plan, bytes } => {
+                self.fetches.on_index_read(cx, entry_ref, log_key, search, plan, bytes);
             }
             Completion::Bucket(job) => self.tier.upkeep.job_done(cx, job),
             Completion::Backup(job) => self.tier.backups.job_done(cx, &self.coordinators, job),
             Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
-            Completion::Tier(slot, job) => self.tier.replicas.job_done(cx, slot, job),
+            Completion::Tier(log_key, job) => self.tier.replicas.job_done(cx, log_key, job),
             Completion::Download(download, result) => downloads::answered(cx, download, result),
             Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
-            Completion::LogOpened(dir, of, it) => self.lifecycle.log_opened(cx, dir, of, *it),
+            Completion::LogOpened(dir, topic_partition, it) => {
+                self.lifecycle.log_opened(cx, dir, topic_partition, *it)
+            }
             Completion::FilesRemoved(dir, paths, it) => self.retention.removed(cx, dir, paths, it),
             Completion::LogRemoved(dir) => self.lifecycle.log_removed(dir),
             Completion::Move(job) => self.lifecycle.move_job_done(cx, *job),
-            Completion::LogClosed(dir, of, it) => self.lifecycle.log_closed(dir, of, it.is_ok()),
+            Completion::LogClosed(dir, topic_partition, it) => {
+                self.lifecycle.log_closed(dir, topic_partition, it.is_ok())
+            }
             Completion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
             Completion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),
         }
@@ -524,32 +532,36 @@ impl Parts {
     pub fn deliver_events(&mut self, cx: &mut Context<'_>) {
         while let Some(event) = cx.outbox.events.pop_front() {
             match event {
-                Event::Advanced(slot, mut advanced) => {
-                    self.notify(cx, slot, &mut advanced);
-                    self.offsets.resume_searches(cx, slot);
+                Event::Advanced(log_key, mut advanced) => {
+                    self.notify(cx, log_key, &mut advanced);
+                    self.offsets.resume_searches(cx, log_key);
                 }
                 Event::PieceAnswered(conn, reply) => self.long_requests.answered(cx, conn, *reply),
-                Event::Elected(slot) => {
-                    self.coordinators.schedule_load(slot);
-                    self.partition_calls.settlements.elected(cx, slot);
+                Event::Elected(log_key) => {
+                    self.coordinators.schedule_load(log_key);
+                    self.partition_calls.settlements.elected(cx, log_key);
                 }
-                Event::Resigned(slot) => {
-                    self.coordinators.unload(cx, slot);
-                    self.shares.partitions.resigned(cx, slot);
+                Event::Resigned(log_key) => {
+                    self.coordinators.unload(cx, log_key);
+                    self.shares.partitions.resigned(cx, log_key);
                 }
-                Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
-                Event::TierRole(slot) => self.tier.replicas.role_applied(cx, slot),
-                Event::Reconciled(of) => self.lifecycle.apply_role(cx, of),
-                Event::NoSpaceToFollow(of) => {
+                Event::Follow(topic_partition, leader) => {
+                    self.peers.follow(cx, topic_partition, leader)
+                }
+                Event::TierRole(log_key) => self.tier.replicas.role_applied(cx, log_key),
+                Event::Reconciled(topic_partition) => {
+                    self.lifecycle.apply_role(cx, topic_partition)
+                }
+                Event::NoSpaceToFollow(topic_partition) => {
                     let why = "there is no disk space to replicate the leader's records";
-                    self.lifecycle.outages.went_offline(cx, of, Cause::DiskFull, &why);
+                    self.lifecycle.outages.went_offline(cx, topic_partition, Cause::DiskFull, &why);
                 }
                 Event::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
                 Event::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
                 Event::SendInquiry(inquiry) => self.peers.inquire(cx, inquiry),
                 Event::DescribeListed(listed) => self.peers.describe_listed(cx, listed),
-                Event::Superseded { slot, producer_id, epoch } => {
-                    self.partition_calls.settlements.superseded(cx, slot, producer_id, epoch)
+                Event::Superseded { log_key, producer_id, epoch } => {
+                    self.partition_calls.settlements.superseded(cx, log_key, producer_id, epoch)
                 }
                 Event::AskShareState(caller, key, request) => {
                     self.coordinator_calls.share_state.ask(cx, caller, key, request)
@@ -563,24 +575,26 @@ impl Parts {
                     self.offsets.find_ends(cx, lookup)
                 }
                 Event::FindEnds(leader, lookup) => self.peers.find_ends(cx, leader, lookup),
-                Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
+                Event::LogFailed(log_key) => self.produces.log_failed(cx, log_key),
                 Event::Read(read) => self.disk.reader.start_read(cx, read),
                 Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
                 Event::Share(event) => self.share_event(cx, event),
-                Event::Damaged(slot, offset, purpose) => {
-                    let waits = self.replication.repairs.found(cx, slot, offset);
+                Event::Damaged(log_key, offset, purpose) => {
+                    let waits = self.replication.repairs.found(cx, log_key, offset);
                     let slices =
                         if waits { Ok(Vec::new()) } else { Err(ErrorCode::CorruptMessage) };
                     self.read_done(cx, purpose, slices);
                 }
                 Event::Gap(read, end) => self.gap_found(cx, read, end),
-                Event::Verify(slot) => self.replication.repairs.verify(cx, slot),
-                Event::Repaired(slot) => self.cleaner.repaired(slot),
+                Event::Verify(log_key) => self.replication.repairs.verify(cx, log_key),
+                Event::Repaired(log_key) => self.cleaner.repaired(log_key),
                 Event::Search(read) => self.search(cx, read),
                 Event::SearchDone { request, at, found } => {
                     self.offsets.offset_search_done(cx, request, at, Ok(found));
                 }
-                Event::CreateTopics(slot, creation) => self.create_topics(cx, slot, *creation),
+                Event::CreateTopics(log_key, creation) => {
+                    self.create_topics(cx, log_key, *creation)
+                }
                 Event::WriteMarkers(coordinator, markers) => {
                     self.partition_calls.write_markers(
                         cx,
@@ -617,9 +631,9 @@ impl Parts {
     fn gap_found(&mut self, cx: &mut Context<'_>, read: ColdRead, end: i64) {
         if let Some((from, ..)) = read.purpose.range()
             && !self.fetches.is_for_repair(read.purpose)
-            && gaps::must_fill(cx, read.slot, from..end)
+            && gaps::must_fill(cx, read.log_key, from..end)
         {
-            cx.emit(Event::Damaged(read.slot, end - 1, read.purpose));
+            cx.emit(Event::Damaged(read.log_key, end - 1, read.purpose));
         } else {
             self.disk.reader.skip_to(cx, read, end);
         }
@@ -631,7 +645,9 @@ impl Parts {
             StateCaller::Partition(key) => {
                 self.shares.partitions.state_answered(cx, &mut self.offsets, key, result)
             }
-            StateCaller::Group(call, of) => self.coordinators.state_answered(cx, call, of, result),
+            StateCaller::Group(call, topic_partition) => {
+                self.coordinators.state_answered(cx, call, topic_partition, result)
+            }
             StateCaller::Offsets(call, at, entry) => {
                 self.coordinator_calls.share_offsets.state_read(cx, call, at, entry, result)
             }
@@ -648,8 +664,8 @@ impl Parts {
             ReadFor::Fetch { entry_ref, .. } => {
                 self.fetches.fetch_read_done(cx, entry_ref, slices);
             }
-            ReadFor::Push { link, stream, slot, .. } => {
-                self.replication.pushing.read_done(cx, link, stream, slot, slices);
+            ReadFor::Push { link, stream, log_key, .. } => {
+                self.replication.pushing.read_done(cx, link, stream, log_key, slices);
             }
             ReadFor::Load { incarnation, from, .. } => {
                 self.coordinators.load_read_done(cx, incarnation, from, slices);

@@ -185,21 +185,21 @@ fn refresh_partitions(cx: &mut Context<'_>, delta: &Delta) {
 
 fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
     let Some(topic) = cx.world.topics.with_id(id).map(Arc::clone) else { return };
-    let slots = topic.places.iter().filter_map(|place| match *place {
-        Place::Leader(slot) | Place::Follower(slot) => Some(slot),
+    let log_keys = topic.places.iter().filter_map(|place| match *place {
+        Place::Leader(log_key) | Place::Follower(log_key) => Some(log_key),
         _ => None,
     });
-    let slots: Vec<LogKey> = slots.collect();
-    if slots.is_empty() {
+    let log_keys: Vec<LogKey> = log_keys.collect();
+    if log_keys.is_empty() {
         return;
     }
     let (rules, config) = cx.world.settings_of(&topic.name.name);
-    for slot in slots {
-        if let Some(hosted) = cx.logs.get_mut(slot) {
+    for log_key in log_keys {
+        if let Some(hosted) = cx.logs.get_mut(log_key) {
             hosted.partition.reconfigure(rules, config.clone());
         }
         // A weaker durability may release waiting acknowledgements, and a stronger one needs a
         // flush.
-        cx.logs.touch(slot);
+        cx.logs.touch(log_key);
     }
 }

@@ -28,8 +28,8 @@ impl Call for EndLookup {
     fn request(calls: &[&EndLookup]) -> ListOffsetsRequest {
         let topics = calls.iter().flat_map(|call| call.partitions.chunk_by(|a, b| a.0 == b.0));
         let topics = topics.map(|all| {
-            let partitions = all.iter().map(|(_, of)| ListOffsetsPartition {
-                partition_index: of.index,
+            let partitions = all.iter().map(|(_, topic_partition)| ListOffsetsPartition {
+                partition_index: topic_partition.index,
                 timestamp: LATEST,
                 ..Default::default()
             });
@@ -46,9 +46,9 @@ impl Call for EndLookup {
                 found.insert((topic.name.as_str(), it.partition_index), end);
             }
         }
-        let ends = self.partitions.iter().map(|(name, of)| {
-            let end = found.get(&(&**name, of.index)).copied();
-            (*of, end.unwrap_or(Err(ErrorCode::NetworkException)))
+        let ends = self.partitions.iter().map(|(name, topic_partition)| {
+            let end = found.get(&(&**name, topic_partition.index)).copied();
+            (*topic_partition, end.unwrap_or(Err(ErrorCode::NetworkException)))
         });
         cx.post(cx.world.shard, Message::EndsFound { request: self.call, ends: ends.collect() });
     }

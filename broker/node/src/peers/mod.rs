@@ -110,25 +110,26 @@ impl Peers {
 
     /// Begins to copy a partition from `leader`. The follower of its last leader drops it by
     /// itself.
-    pub fn follow(&mut self, cx: &mut Context<'_>, of: TopicPartition, leader: i32) {
-        self.peer(cx, leader).follower.add(of);
+    pub fn follow(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, leader: i32) {
+        self.peer(cx, leader).follower.add(topic_partition);
     }
 
     /// The durable offset or the log start offset of a replica that follows `leader` may have
     /// moved.
-    pub fn log_changed(&mut self, of: TopicPartition, leader: i32) {
+    pub fn log_changed(&mut self, topic_partition: TopicPartition, leader: i32) {
         if let Some(peer) = self.by_id.get_mut(&leader) {
-            peer.follower.log_changed(of);
+            peer.follower.log_changed(topic_partition);
         }
     }
 
-    /// Lets the followers in these slots report these log start offsets, which are now on the disk.
+    /// Lets the followers with these keys report these log start offsets, which are now on the
+    /// disk.
     pub fn log_starts_saved(&mut self, cx: &mut Context<'_>, starts: Vec<(LogKey, i64)>) {
-        for (slot, log_start) in starts {
-            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+        for (log_key, log_start) in starts {
+            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
             hosted.partition.saved_log_start = log_start;
             if let Some(peer) = hosted.partition.followed().and_then(|id| self.by_id.get_mut(&id)) {
-                peer.follower.log_start_saved(hosted.of);
+                peer.follower.log_start_saved(hosted.topic_partition);
             }
         }
     }

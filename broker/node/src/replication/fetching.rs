@@ -65,8 +65,8 @@ impl Fetching {
         if !self.lookups.is_empty() {
             return self.send_lookups(cx, link);
         }
-        let is_written = |of: &mut TopicPartition| {
-            followed.replica(cx, *of).is_none_or(|(_, it)| it.next_fetch().is_some())
+        let is_written = |topic_partition: &mut TopicPartition| {
+            followed.replica(cx, *topic_partition).is_none_or(|(_, it)| it.next_fetch().is_some())
         };
         while self.writing.pop_if(is_written).is_some() {}
         if self.writing.is_empty() || self.writes_until.is_none_or(|until| until <= cx.core.now()) {
@@ -82,7 +82,9 @@ impl Fetching {
         broker_epoch: i64,
     ) {
         let due = followed.schedule.take_due().into_iter();
-        let changes = due.map(|of| (of, followed.position(cx, of))).collect();
+        let changes = due
+            .map(|topic_partition| (topic_partition, followed.position(cx, topic_partition)))
+            .collect();
         let settings = &cx.shared.cluster.settings;
         let now = cx.core.now();
         let resumes_in = followed.schedule.resume_at().map_or(Duration::MAX, |at| at - now);
@@ -106,8 +108,8 @@ impl Fetching {
     /// Gives the session up, and makes its partitions due.
     pub fn reset(&mut self, followed: &mut Followed) {
         self.lookups.clear();
-        for of in self.session.reset() {
-            followed.schedule.revisit(of);
+        for topic_partition in self.session.reset() {
+            followed.schedule.revisit(topic_partition);
         }
     }
 
@@ -132,8 +134,9 @@ impl Fetching {
                 self.session.answered(view.session_id());
                 for topic in view.topics() {
                     for data in topic.partitions() {
-                        let of = TopicPartition { topic: topic.topic_id, index: data.index };
-                        self.fetched(cx, followed, of, &data);
+                        let topic_partition =
+                            TopicPartition { topic: topic.topic_id, index: data.index };
+                        self.fetched(cx, followed, topic_partition, &data);
                     }
                 }
                 self.writes_until = Some(cx.core.now() + WRITE_WAIT_MAX);
@@ -157,23 +160,27 @@ impl Fetching {
     ) -> Option<TopicPartition> {
         let (conn, arrived) = link.arriving(&fetch::API)?;
         let records = self.arriving.advance(arrived)?;
-        let of = TopicPartition { topic: records.topic_id, index: records.index };
-        let landing =
-            followed.landing(cx, of, records.range.len(), &arrived[records.range.start..])?;
+        let topic_partition = TopicPartition { topic: records.topic_id, index: records.index };
+        let landing = followed.landing(
+            cx,
+            topic_partition,
+            records.range.len(),
+            &arrived[records.range.start..],
+        )?;
         self.arriving.cut(arrived, &records);
         cx.core.land(conn, landing);
-        Some(of)
+        Some(topic_partition)
     }
 
     /// Handles records that were received directly into a chunk. They are written while the rest of
     /// the response arrives. The leader's offsets are applied when the response is complete.
     pub fn landed(&mut self, cx: &mut Context<'_>, followed: &mut Followed, landing: Landing) {
-        if let Some(of) = self.landing_for.take()
-            && let Some(position) = self.session.position(of)
-            && followed.is_at(cx, of, position)
+        if let Some(topic_partition) = self.landing_for.take()
+            && let Some(position) = self.session.position(topic_partition)
+            && followed.is_at(cx, topic_partition, position)
         {
-            self.writing.push(of);
-            followed.append(cx, of, position, Records::Landed(landing));
+            self.writing.push(topic_partition);
+            followed.append(cx, topic_partition, position, Records::Landed(landing));
         }
     }
 
@@ -182,38 +189,50 @@ impl Fetching {
         &mut self,
         cx: &mut Context<'_>,
         followed: &mut Followed,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         data: &PartitionDataView<'_>,
     ) {
-        let Some(position) = self.session.position(of) else { return };
-        followed.schedule.revisit(of);
+        let Some(position) = self.session.position(topic_partition) else { return };
+        followed.schedule.revisit(topic_partition);
         let diverging = data.diverging_epoch.filter(|(epoch, end)| *epoch >= 0 && *end >= 0);
         if data.error_code.is_none() && diverging.is_none() {
             let high_watermark = data.high_watermark;
             let log_start = data.log_start_offset;
-            followed.update(cx, of, |it| it.leader_answered(position, high_watermark, log_start));
+            followed.update(cx, topic_partition, |it| {
+                it.leader_answered(position, high_watermark, log_start)
+            });
         }
-        if !followed.is_at(cx, of, position) {
+        if !followed.is_at(cx, topic_partition, position) {
             return;
         }
         match (data.error_code, diverging) {
-            (ErrorCode::None, Some((epoch, end))) => followed.diverged(cx, of, epoch, end),
-            (ErrorCode::None, _) if data.records.is_empty() => followed.schedule.clear_failures(of),
-            (ErrorCode::None, _) => {
-                self.writing.push(of);
-                followed.append(cx, of, position, Records::Received(data.records));
+            (ErrorCode::None, Some((epoch, end))) => {
+                followed.diverged(cx, topic_partition, epoch, end)
             }
-            (ErrorCode::OffsetOutOfRange, _) => drop(self.lookups.insert(of, (position, EARLIEST))),
-            (code, _) => followed.fail(cx, of, &code),
+            (ErrorCode::None, _) if data.records.is_empty() => {
+                followed.schedule.clear_failures(topic_partition)
+            }
+            (ErrorCode::None, _) => {
+                self.writing.push(topic_partition);
+                followed.append(cx, topic_partition, position, Records::Received(data.records));
+            }
+            (ErrorCode::OffsetOutOfRange, _) => {
+                self.lookups.insert(topic_partition, (position, EARLIEST));
+            }
+            (code, _) => followed.fail(cx, topic_partition, &code),
         }
     }
 
     fn send_lookups(&mut self, cx: &mut Context<'_>, link: &mut Link) {
-        let partitions = self.lookups.iter().map(|(of, &(position, timestamp))| {
+        let partitions = self.lookups.iter().map(|(topic_partition, &(position, timestamp))| {
             let current_leader_epoch = position.leader_epoch;
             (
-                *of,
-                ListOffsetsPartition { partition_index: of.index, current_leader_epoch, timestamp },
+                *topic_partition,
+                ListOffsetsPartition {
+                    partition_index: topic_partition.index,
+                    current_leader_epoch,
+                    timestamp,
+                },
             )
         });
         let topics = by_topic(partitions, |id, partitions| {
@@ -234,23 +253,27 @@ impl Fetching {
         followed: &mut Followed,
         response: &ListOffsetsResponse,
     ) {
-        for (of, (position, wanted)) in std::mem::take(&mut self.lookups) {
-            let replica = followed.replica(cx, of).filter(|(_, it)| it.is_at(position));
+        for (topic_partition, (position, wanted)) in std::mem::take(&mut self.lookups) {
+            let replica =
+                followed.replica(cx, topic_partition).filter(|(_, it)| it.is_at(position));
             let Some((_, partition)) = replica else { continue };
             let topic = response.topics.iter().filter(|it| it.name == *partition.topic.name);
-            let found =
-                topic.flat_map(|it| &it.partitions).find(|it| it.partition_index == of.index);
+            let found = topic
+                .flat_map(|it| &it.partitions)
+                .find(|it| it.partition_index == topic_partition.index);
             let found = found.filter(|it| it.error_code.is_none()).map(|it| it.offset);
             let is_truncating = found.and_then(|offset| {
-                followed.update(cx, of, |it| match wanted {
+                followed.update(cx, topic_partition, |it| match wanted {
                     EARLIEST => it.truncate_to_leaders_start(position, offset),
                     _ => it.truncate_to_leaders_end(position, offset),
                 })
             });
             match (is_truncating, wanted) {
                 (Some(true), _) => {}
-                (Some(false), EARLIEST) => drop(self.lookups.insert(of, (position, LATEST))),
-                _ => followed.fail(cx, of, &ErrorCode::OffsetOutOfRange),
+                (Some(false), EARLIEST) => {
+                    self.lookups.insert(topic_partition, (position, LATEST));
+                }
+                _ => followed.fail(cx, topic_partition, &ErrorCode::OffsetOutOfRange),
             }
         }
     }

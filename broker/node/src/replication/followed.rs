@@ -67,12 +67,15 @@ pub fn partition_bytes_max(cx: &Context<'_>) -> i32 {
 }
 
 /// The bytes per second at which this replica may catch up, if it is throttled.
-pub fn throttled_rate(cx: &Context<'_>, of: TopicPartition) -> Option<i64> {
+pub fn throttled_rate(cx: &Context<'_>, topic_partition: TopicPartition) -> Option<i64> {
     let image = &cx.world.image;
     let node_id = cx.shared.config.node_id;
-    let topic = image.topic(of.topic)?;
-    topic.partitions.get(&of.index).filter(|partition| !partition.isr.contains(&node_id))?;
-    throttle::rate(image, Side::Follower, node_id, &topic.name, of.index, node_id)
+    let topic = image.topic(topic_partition.topic)?;
+    topic
+        .partitions
+        .get(&topic_partition.index)
+        .filter(|partition| !partition.isr.contains(&node_id))?;
+    throttle::rate(image, Side::Follower, node_id, &topic.name, topic_partition.index, node_id)
 }
 
 impl Followed {
@@ -80,91 +83,116 @@ impl Followed {
     pub fn replica<'a>(
         &self,
         cx: &'a Context<'_>,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
     ) -> Option<(LogKey, &'a Partition<LogMemory>)> {
-        following(cx, of, self.leader)
+        following(cx, topic_partition, self.leader)
     }
 
     /// Changes a replica that follows this leader, and marks its log for the next commit.
     pub fn update<R>(
         &self,
         cx: &mut Context<'_>,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         change: impl FnOnce(&mut Partition<LogMemory>) -> R,
     ) -> Option<R> {
-        let (slot, _) = self.replica(cx, of)?;
-        cx.logs.touch(slot);
-        Some(change(&mut cx.logs.get_mut(slot)?.partition))
+        let (log_key, _) = self.replica(cx, topic_partition)?;
+        cx.logs.touch(log_key);
+        Some(change(&mut cx.logs.get_mut(log_key)?.partition))
     }
 
     /// Whether the leader's records after `position` may be appended to a partition now.
-    pub fn is_at(&self, cx: &Context<'_>, of: TopicPartition, position: FetchPosition) -> bool {
-        self.replica(cx, of).is_some_and(|(_, partition)| partition.is_at(position))
+    pub fn is_at(
+        &self,
+        cx: &Context<'_>,
+        topic_partition: TopicPartition,
+        position: FetchPosition,
+    ) -> bool {
+        self.replica(cx, topic_partition).is_some_and(|(_, partition)| partition.is_at(position))
             && !cx.world.stopping
-            && !self.schedule.is_delayed(of)
+            && !self.schedule.is_delayed(topic_partition)
     }
 
     /// The position at which to ask for a partition now, or `None` to leave the partition out.
-    pub fn position(&mut self, cx: &Context<'_>, of: TopicPartition) -> Option<FetchPosition> {
-        let Some((_, partition)) = self.replica(cx, of) else {
-            self.schedule.clear_failures(of);
+    pub fn position(
+        &mut self,
+        cx: &Context<'_>,
+        topic_partition: TopicPartition,
+    ) -> Option<FetchPosition> {
+        let Some((_, partition)) = self.replica(cx, topic_partition) else {
+            self.schedule.clear_failures(topic_partition);
             return None;
         };
-        if self.schedule.is_delayed(of) {
+        if self.schedule.is_delayed(topic_partition) {
             return None;
         }
         let throttle = &cx.shared.cluster.follower_throttle;
-        let is_throttled = throttled_rate(cx, of)
+        let is_throttled = throttled_rate(cx, topic_partition)
             .is_some_and(|rate| throttle.is_exceeded(cx.core.steady_ms(), rate));
         let Some(end) = partition.next_fetch().filter(|_| !is_throttled) else {
-            self.delay(cx, of, backoff(2));
+            self.delay(cx, topic_partition, backoff(2));
             return None;
         };
-        Some(self.schedule.position(of, end))
+        Some(self.schedule.position(topic_partition, end))
     }
 
-    fn delay(&mut self, cx: &Context<'_>, of: TopicPartition, pause: Duration) {
-        self.schedule.delay(of, cx.core.now() + pause);
+    fn delay(&mut self, cx: &Context<'_>, topic_partition: TopicPartition, pause: Duration) {
+        self.schedule.delay(topic_partition, cx.core.now() + pause);
     }
 
     /// Leaves a partition out for a while, and logs `why` if its failures last.
-    pub fn fail(&mut self, cx: &mut Context<'_>, of: TopicPartition, why: &dyn Display) {
-        let failures = self.schedule.count_failure(of);
+    pub fn fail(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        why: &dyn Display,
+    ) {
+        let failures = self.schedule.count_failure(topic_partition);
         if failures == FAILURES_LOGGED && cx.log_limiter.allow() {
-            let topic = cx.world.image.topic(of.topic).map(|it| &*it.name);
+            let topic = cx.world.image.topic(topic_partition.topic).map(|it| &*it.name);
             let leader = self.leader;
             tracing::warn!(
                 topic,
-                partition = of.index,
+                partition = topic_partition.index,
                 leader,
                 %why,
                 "cannot replicate a partition from its leader: retrying"
             );
         }
-        self.delay(cx, of, backoff(failures - 1));
+        self.delay(cx, topic_partition, backoff(failures - 1));
     }
 
     /// Counts and logs damaged records from the leader, which are requested again after a pause.
-    pub fn refuse_damaged(&mut self, cx: &mut Context<'_>, of: TopicPartition, why: &dyn Display) {
+    pub fn refuse_damaged(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        why: &dyn Display,
+    ) {
         cx.counters.replication.damaged_transfers += 1;
-        let failures = self.schedule.count_failure(of);
+        let failures = self.schedule.count_failure(topic_partition);
         if [1, FAILURES_LOGGED].contains(&failures) && cx.log_limiter.allow() {
             tracing::warn!(
-                topic = cx.world.image.topic(of.topic).map(|it| &*it.name),
-                partition = of.index,
+                topic = cx.world.image.topic(topic_partition.topic).map(|it| &*it.name),
+                partition = topic_partition.index,
                 leader = self.leader,
                 %why,
                 "records from a leader arrived damaged: asking again. Check the network and the \
                  memory of both brokers"
             );
         }
-        self.delay(cx, of, backoff(failures - 1));
+        self.delay(cx, topic_partition, backoff(failures - 1));
     }
 
     /// Has a log truncated that diverges from the leader's. The partition is added again
     /// afterwards.
-    pub fn diverged(&self, cx: &mut Context<'_>, of: TopicPartition, epoch: i32, end_offset: i64) {
-        self.update(cx, of, |it| it.truncate_diverged(EpochEnd { epoch, end_offset }));
+    pub fn diverged(
+        &self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        epoch: i32,
+        end_offset: i64,
+    ) {
+        self.update(cx, topic_partition, |it| it.truncate_diverged(EpochEnd { epoch, end_offset }));
     }
 
     /// Memory that can receive `bytes` of a partition's records and then become a chunk of its log.
@@ -172,11 +200,11 @@ impl Followed {
     pub fn landing(
         &self,
         cx: &mut Context<'_>,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         bytes: usize,
         arrived: &[u8],
     ) -> Option<Landing> {
-        let start = self.replica(cx, of)?.1.log.last_block_bytes();
+        let start = self.replica(cx, topic_partition)?.1.log.last_block_bytes();
         let end = start + bytes;
         if bytes < arrived.len() + LANDING_BYTES_MIN
             || end > CHUNK_BYTES_MAX
@@ -194,43 +222,47 @@ impl Followed {
     pub fn append(
         &mut self,
         cx: &mut Context<'_>,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         position: FetchPosition,
         records: Records<'_>,
     ) -> Option<FetchPosition> {
-        let (slot, partition) = self.replica(cx, of)?;
+        let (log_key, partition) = self.replica(cx, topic_partition)?;
         // As on a leader, the coordinators write until the disk is really full.
         let is_internal = names::is_internal(&partition.topic.name);
-        let log_dir = cx.log_dir(slot);
-        let account = &mut cx.disk.dirs[cx.logs.dir_of(slot)].space;
+        let log_dir = cx.log_dir(log_key);
+        let account = &mut cx.disk.dirs[cx.logs.dir_of(log_key)].space;
         if log_dir.is_down() {
-            self.fail(cx, of, &"the disk hangs or fails");
+            self.fail(cx, topic_partition, &"the disk hangs or fails");
             return None;
         }
         if !is_internal && !account.admit(&log_dir.space, records.bytes().len() as u64) {
-            cx.emit(Event::NoSpaceToFollow(of));
-            self.fail(cx, of, &"the disk is nearly full");
+            cx.emit(Event::NoSpaceToFollow(topic_partition));
+            self.fail(cx, topic_partition, &"the disk is nearly full");
             return None;
         }
         let exceeds_memory = records.bytes().len() > cx.shared.config.pool_capacity() / 2;
-        let error = match append(cx, slot, position, records) {
+        let error = match append(cx, log_key, position, records) {
             Ok(end) => {
-                self.schedule.clear_failures(of);
+                self.schedule.clear_failures(topic_partition);
                 return Some(end);
             }
             Err(error) => error,
         };
         if let FollowerError::StartsAt(base_offset) = error {
-            self.schedule.restarts_in_batch(of, base_offset, position.offset);
+            self.schedule.restarts_in_batch(topic_partition, base_offset, position.offset);
         }
         match error {
-            _ if self.update(cx, of, |it| it.truncate_for(&error)) == Some(true) => {}
-            FollowerError::Append(AppendError::NoMemory) if exceeds_memory => {
-                self.fail(cx, of, &"a batch is too large for this shard's memory: raise --memory")
+            _ if self.update(cx, topic_partition, |it| it.truncate_for(&error)) == Some(true) => {}
+            FollowerError::Append(AppendError::NoMemory) if exceeds_memory => self.fail(
+                cx,
+                topic_partition,
+                &"a batch is too large for this shard's memory: raise --memory",
+            ),
+            FollowerError::Append(AppendError::NoMemory) => {
+                self.delay(cx, topic_partition, backoff(0))
             }
-            FollowerError::Append(AppendError::NoMemory) => self.delay(cx, of, backoff(0)),
-            FollowerError::Corrupt(why) => self.refuse_damaged(cx, of, &why),
-            _ => self.fail(cx, of, &error),
+            FollowerError::Corrupt(why) => self.refuse_damaged(cx, topic_partition, &why),
+            _ => self.fail(cx, topic_partition, &error),
         }
         None
     }
@@ -239,26 +271,26 @@ impl Followed {
 /// The open replica of a partition with the key of its log, if it follows `leader`.
 pub fn following<'a>(
     cx: &'a Context<'_>,
-    of: TopicPartition,
+    topic_partition: TopicPartition,
     leader: i32,
 ) -> Option<(LogKey, &'a Partition<LogMemory>)> {
-    let Some(Place::Follower(slot)) = cx.world.place(of) else { return None };
-    let partition = &cx.logs.get(slot)?.partition;
-    (partition.followed() == Some(leader)).then_some((slot, partition))
+    let Some(Place::Follower(log_key)) = cx.world.place(topic_partition) else { return None };
+    let partition = &cx.logs.get(log_key)?.partition;
+    (partition.followed() == Some(leader)).then_some((log_key, partition))
 }
 
 fn append(
     cx: &mut Context<'_>,
-    slot: LogKey,
+    log_key: LogKey,
     position: FetchPosition,
     records: Records<'_>,
 ) -> Result<FetchPosition, FollowerError> {
     let bytes = records.bytes().len();
     let now_ms = cx.core.wall_ms();
     cx.make_room_for_records(bytes);
-    cx.logs.touch(slot);
-    let hosted = cx.logs.get_mut(slot).ok_or(FollowerError::Stale)?;
-    let of = hosted.of;
+    cx.logs.touch(log_key);
+    let hosted = cx.logs.get_mut(log_key).ok_or(FollowerError::Stale)?;
+    let topic_partition = hosted.topic_partition;
     let partition = &mut hosted.partition;
     let adoptable = match &records {
         Records::Landed(landing) => partition.adoptable(now_ms, position, landing, landing.start()),
@@ -278,7 +310,7 @@ fn append(
     }
     let end = partition.position();
     cx.counters.replication.bytes_in += bytes as u64;
-    if let Some(rate) = throttled_rate(cx, of) {
+    if let Some(rate) = throttled_rate(cx, topic_partition) {
         cx.shared.cluster.follower_throttle.record(cx.core.steady_ms(), bytes, rate);
     }
     Ok(end)

@@ -32,22 +32,22 @@ impl Follower {
     }
 
     /// A partition follows this leader in a new epoch, or with a reopened log.
-    pub fn add(&mut self, of: TopicPartition) {
-        self.followed.schedule.add(of);
+    pub fn add(&mut self, topic_partition: TopicPartition) {
+        self.followed.schedule.add(topic_partition);
     }
 
     /// A partition's durable offset or log start offset may have moved.
-    pub fn log_changed(&mut self, of: TopicPartition) {
+    pub fn log_changed(&mut self, topic_partition: TopicPartition) {
         if let Some(receiving) = &mut self.receiving {
-            receiving.receiver.log_changed(of);
+            receiving.receiver.log_changed(topic_partition);
         }
     }
 
     /// A partition has a new log start offset to report.
-    pub fn log_start_saved(&mut self, of: TopicPartition) {
+    pub fn log_start_saved(&mut self, topic_partition: TopicPartition) {
         match &mut self.receiving {
-            Some(receiving) => receiving.receiver.log_changed(of),
-            None => self.followed.schedule.revisit(of),
+            Some(receiving) => receiving.receiver.log_changed(topic_partition),
+            None => self.followed.schedule.revisit(topic_partition),
         }
     }
 
@@ -125,8 +125,8 @@ impl Follower {
         }
         self.fetching.reset(&mut self.followed);
         if let Some(receiving) = self.receiving.take() {
-            for of in receiving.receiver.partitions() {
-                self.followed.schedule.revisit(of);
+            for topic_partition in receiving.receiver.partitions() {
+                self.followed.schedule.revisit(topic_partition);
             }
             cx.counters.replication.links -= 1;
         }

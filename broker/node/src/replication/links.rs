@@ -70,12 +70,16 @@ impl Links {
         cx.outbox.to_clients.push_back((conn, ToClient::Reply(request.sequence, None)));
         let mut by_owner = BTreeMap::<ShardId, Vec<Entry>>::new();
         for entry in entries {
-            let of: TopicPartition = entry.stream.into();
-            let owner = match cx.world.place(of) {
+            let topic_partition: TopicPartition = entry.stream.into();
+            let owner = match cx.world.place(topic_partition) {
                 Some(Place::OtherShard(shard)) => Some(shard),
                 Some(_) => Some(cx.world.shard),
                 // The owner may already know a partition that this shard does not know yet.
-                None => cx.shared.cluster.placement.shard_of(of.topic, of.index),
+                None => cx
+                    .shared
+                    .cluster
+                    .placement
+                    .shard_of(topic_partition.topic, topic_partition.index),
             };
             if owner.is_none() && matches!(entry.action, Action::Confirm { .. } | Action::Stop) {
                 // The topic was deleted. Its stream may still fill the window on any of the shards.

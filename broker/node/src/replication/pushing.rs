@@ -70,26 +70,26 @@ pub fn leader_throttle<'a>(
 }
 
 /// The key of a partition's open log, or the error that a Fetch request would get.
-fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<LogKey, ErrorCode> {
-    match cx.world.place(of) {
-        Some(Place::Leader(slot) | Place::Follower(slot)) => Ok(slot),
+fn log_key_of(cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
+    match cx.world.place(topic_partition) {
+        Some(Place::Leader(log_key) | Place::Follower(log_key)) => Ok(log_key),
         Some(Place::Failed) => Err(ErrorCode::KafkaStorageError),
         Some(_) => Err(ErrorCode::NotLeaderOrFollower),
         None => Err(ErrorCode::UnknownTopicId),
     }
 }
 
-/// Plans the read for a push from the open log in `slot`, or from the bucket's part of that log.
+/// Plans the read for a push from the open log `log_key`, or from the bucket's part of that log.
 /// Also returns the offset at which the plan begins.
 fn plan_read(
     cx: &mut Context<'_>,
-    slot: LogKey,
+    log_key: LogKey,
     offsets: Range<i64>,
     bytes_max: usize,
 ) -> (i64, Result<ReadPlan<Slice>, ErrorCode>) {
-    let plan = match reads::read(cx, slot, offsets.clone(), bytes_max, true) {
+    let plan = match reads::read(cx, log_key, offsets.clone(), bytes_max, true) {
         Ok(Read::Local(from)) => {
-            let log = &cx.logs.get(slot).expect("the log is open").partition.log;
+            let log = &cx.logs.get(log_key).expect("the log is open").partition.log;
             let plan = log.read(from, offsets.end, bytes_max, true);
             return (from, plan.map(within_a_read).map_err(read_error));
         }
@@ -109,25 +109,25 @@ impl Pushing {
     pub fn report(&mut self, cx: &mut Context<'_>, link: LinkId, report: Report) {
         self.pusher.open(link, report.terms);
         for Entry { stream, action } in report.entries {
-            let slot = slot_of(cx, stream.into());
-            if let Ok(slot) = slot {
-                cx.logs.touch(slot);
+            let log_key = log_key_of(cx, stream.into());
+            if let Ok(log_key) = log_key {
+                cx.logs.touch(log_key);
             }
-            if let (Action::Verify, Ok(slot)) = (action, slot) {
-                cx.emit(Event::Verify(slot));
+            if let (Action::Verify, Ok(log_key)) = (action, log_key) {
+                cx.emit(Event::Verify(log_key));
             }
-            let replica = slot.and_then(|slot| {
-                let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
-                Ok((slot, &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
+            let replica = log_key.and_then(|log_key| {
+                let hosted = cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted);
+                Ok((log_key, &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
             });
             let broker = cx.world.image.brokers.get(&report.terms.node_id);
             let entry = Entry { stream, action };
             if let Some(push) = self.pusher.apply(cx.core.steady_ms(), link, entry, replica, broker)
             {
-                if let (Push::Diverged { .. }, Action::Start { last_epoch, .. }, Ok(slot)) =
-                    (push, action, slot)
+                if let (Push::Diverged { .. }, Action::Start { last_epoch, .. }, Ok(log_key)) =
+                    (push, action, log_key)
                 {
-                    upkeep::check_divergence(cx, slot, report.terms.node_id, last_epoch);
+                    upkeep::check_divergence(cx, log_key, report.terms.node_id, last_epoch);
                 }
                 self.queue(link, push, Vec::new());
             }
@@ -143,8 +143,8 @@ impl Pushing {
     }
 
     /// A partition's log or metadata may have changed.
-    pub fn partition_changed(&mut self, of: TopicPartition) {
-        self.pusher.partition_changed(of);
+    pub fn partition_changed(&mut self, topic_partition: TopicPartition) {
+        self.pusher.partition_changed(topic_partition);
     }
 
     /// Whether [`Pushing::push`] has something to do.
@@ -160,8 +160,8 @@ impl Pushing {
     /// Gives the paused streams another turn, if it is time.
     pub fn timer(&mut self, now: Instant) {
         if self.retry_at.take_if(|at| *at <= now).is_some() {
-            for (of, link) in std::mem::take(&mut self.paused) {
-                self.pusher.wake(of, link);
+            for (topic_partition, link) in std::mem::take(&mut self.paused) {
+                self.pusher.wake(topic_partition, link);
             }
         }
     }
@@ -169,11 +169,11 @@ impl Pushing {
     /// Pushes as much as the windows allow.
     pub fn push(&mut self, cx: &mut Context<'_>) {
         let is_urgent = cx.shared.cluster.settings.selects_by_rack;
-        while let Some((link, stream, slot, follower)) = self.pusher.next_turn() {
+        while let Some((link, stream, log_key, follower)) = self.pusher.next_turn() {
             if cx.world.stopping {
                 continue;
             }
-            let partition = cx.logs.get(slot).filter(|it| !it.deleted).map(|it| &it.partition);
+            let partition = cx.logs.get(log_key).filter(|it| !it.deleted).map(|it| &it.partition);
             let (from, upto, bytes_max) = match self.pusher.step(link, stream, partition, is_urgent)
             {
                 Step::Read { from, upto, bytes_max } => (from, upto, bytes_max),
@@ -188,7 +188,7 @@ impl Pushing {
             let now_ms = cx.core.steady_ms();
             let (from, plan) = match throttle {
                 Some((it, rate)) if it.is_exceeded(now_ms, rate) => (from, Ok(ReadPlan::Empty)),
-                _ => plan_read(cx, slot, from..upto, bytes_max),
+                _ => plan_read(cx, log_key, from..upto, bytes_max),
             };
             cx.counters.replication.partition_reads += 1;
             if let Some((throttle, rate)) = throttle {
@@ -207,13 +207,13 @@ impl Pushing {
                 Ok(_) if self.disk_reads >= DISK_READS_MAX => Ok(Vec::new()),
                 Ok(plan) => {
                     self.disk_reads += 1;
-                    let purpose = ReadFor::Push { link, stream, slot, from, upto, bytes_max };
-                    cx.emit(Event::Read(ColdRead { slot, purpose, plan }));
+                    let purpose = ReadFor::Push { link, stream, log_key, from, upto, bytes_max };
+                    cx.emit(Event::Read(ColdRead { log_key, purpose, plan }));
                     continue;
                 }
                 Err(code) => Err(code),
             };
-            self.send_records(cx, link, stream, slot, slices);
+            self.send_records(cx, link, stream, log_key, slices);
         }
         for (link, pushes) in std::mem::take(&mut self.unsent) {
             cx.post(link.shard, Message::Link(link, LinkMessage::Pushes(pushes)));
@@ -226,11 +226,11 @@ impl Pushing {
         cx: &mut Context<'_>,
         link: LinkId,
         stream: StreamId,
-        slot: LogKey,
+        log_key: LogKey,
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
         self.disk_reads -= 1;
-        self.send_records(cx, link, stream, slot, slices);
+        self.send_records(cx, link, stream, log_key, slices);
     }
 
     /// Pushes the records that were read. No slices mean that the stream has to try again later.
@@ -239,12 +239,13 @@ impl Pushing {
         cx: &mut Context<'_>,
         link: LinkId,
         stream: StreamId,
-        slot: LogKey,
+        log_key: LogKey,
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
         let read = slices.as_ref().map_err(|code| *code);
         let read = read.map(|slices| Run::of(slices.iter().map(|slice| &slice[..])));
-        let partition = cx.logs.get_mut(slot).filter(|it| !it.deleted).map(|it| &mut it.partition);
+        let partition =
+            cx.logs.get_mut(log_key).filter(|it| !it.deleted).map(|it| &mut it.partition);
         match self.pusher.read_done(link, stream, partition, read) {
             Some(push @ Push::Records { bytes, .. }) => {
                 cx.counters.replication.bytes_out += u64::from(bytes);

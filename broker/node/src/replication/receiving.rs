@@ -78,17 +78,22 @@ impl Receiving {
             self.keepalive_at = Some(now + interval.clamp(KEEPALIVE_MIN, KEEPALIVE_MAX));
             self.receiver.stop_stalled(now);
         }
-        let offsets = |of, position| {
-            let (_, replica) = following(cx, of, leader).filter(|(_, it)| it.is_at(position))?;
+        let offsets = |topic_partition, position| {
+            let (_, replica) =
+                following(cx, topic_partition, leader).filter(|(_, it)| it.is_at(position))?;
             Some((replica.log.durable_offset(), replica.saved_log_start))
         };
         self.receiver.confirm(now, &mut followed.schedule, offsets);
-        for of in followed.schedule.take_due() {
-            let Some(position) = followed.position(cx, of) else {
-                self.receiver.stop(of);
+        for topic_partition in followed.schedule.take_due() {
+            let Some(position) = followed.position(cx, topic_partition) else {
+                self.receiver.stop(topic_partition);
                 continue;
             };
-            self.receiver.start(of, position, throttled_rate(cx, of).is_some());
+            self.receiver.start(
+                topic_partition,
+                position,
+                throttled_rate(cx, topic_partition).is_some(),
+            );
         }
         let terms = Terms {
             node_id: cx.shared.config.node_id,
@@ -168,16 +173,23 @@ impl Receiving {
     pub fn append(&mut self, cx: &mut Context<'_>, followed: &mut Followed, records: Records<'_>) {
         let Some(Arriving { stream, headers_crc, .. }) = self.arriving.take() else { return };
         let Some(position) = self.position(cx, followed, stream) else { return };
-        let of = stream.into();
+        let topic_partition = stream.into();
         if Run::of([records.bytes()].into_iter()).is_none_or(|it| it.headers_crc != headers_crc) {
-            followed.refuse_damaged(cx, of, &"the checksum of the batch headers does not match");
-            return self.receiver.stop(of);
+            followed.refuse_damaged(
+                cx,
+                topic_partition,
+                &"the checksum of the batch headers does not match",
+            );
+            return self.receiver.stop(topic_partition);
         }
-        match followed.append(cx, of, position, records) {
-            Some(end) => {
-                self.receiver.appended(cx.core.now(), of, end, throttled_rate(cx, of).is_some())
-            }
-            None => self.receiver.stop(of),
+        match followed.append(cx, topic_partition, position, records) {
+            Some(end) => self.receiver.appended(
+                cx.core.now(),
+                topic_partition,
+                end,
+                throttled_rate(cx, topic_partition).is_some(),
+            ),
+            None => self.receiver.stop(topic_partition),
         }
     }
 
@@ -194,13 +206,13 @@ impl Receiving {
         followed: &mut Followed,
         stream: StreamId,
     ) -> Option<FetchPosition> {
-        let of = stream.into();
+        let topic_partition = stream.into();
         let position = self.receiver.position(stream)?;
-        if followed.is_at(cx, of, position) {
+        if followed.is_at(cx, topic_partition, position) {
             return Some(position);
         }
-        self.receiver.stop(of);
-        followed.schedule.revisit(of);
+        self.receiver.stop(topic_partition);
+        followed.schedule.revisit(topic_partition);
         None
     }
 
@@ -219,20 +231,21 @@ impl Receiving {
         if let Push::Records { bytes: bytes @ 1.., headers_crc, .. } = push {
             self.arriving = Some(Arriving { stream, bytes: bytes as usize, headers_crc });
         }
-        let of = TopicPartition::from(stream);
+        let topic_partition = TopicPartition::from(stream);
         let Some(position) = self.position(cx, followed, stream) else { return Ok(()) };
         match push {
             Push::Records { from, .. } if from != position.offset => {
                 return Err(BadPush::Offset { found: from, expected: position.offset });
             }
             Push::Records { bytes, high_watermark, log_start, wants_confirmation, .. } => {
-                followed
-                    .update(cx, of, |it| it.leader_answered(position, high_watermark, log_start));
+                followed.update(cx, topic_partition, |it| {
+                    it.leader_answered(position, high_watermark, log_start)
+                });
                 if bytes == 0 {
-                    followed.schedule.clear_failures(of);
+                    followed.schedule.clear_failures(topic_partition);
                 }
                 if wants_confirmation {
-                    self.receiver.confirm_again(of);
+                    self.receiver.confirm_again(topic_partition);
                 }
                 return Ok(());
             }
@@ -240,22 +253,22 @@ impl Receiving {
                 return Err(BadPush::NegativeDivergence);
             }
             Push::Diverged { epoch, end_offset, .. } => {
-                followed.diverged(cx, of, epoch, end_offset)
+                followed.diverged(cx, topic_partition, epoch, end_offset)
             }
             Push::Refused { error_code, log_start, log_end, .. } => {
                 let code = ErrorCode::from_code(error_code);
                 let is_truncating = code == ErrorCode::OffsetOutOfRange
-                    && followed.update(cx, of, |it| {
+                    && followed.update(cx, topic_partition, |it| {
                         it.truncate_to_leaders_start(position, log_start)
                             || it.truncate_to_leaders_end(position, log_end)
                     }) == Some(true);
                 if !is_truncating {
-                    followed.fail(cx, of, &code);
+                    followed.fail(cx, topic_partition, &code);
                 }
             }
             Push::Alive => {}
         }
-        self.receiver.stop(of);
+        self.receiver.stop(topic_partition);
         Ok(())
     }
 }

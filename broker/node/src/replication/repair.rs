@@ -58,7 +58,7 @@ struct Damage {
 
 /// The check of one log.
 struct Task {
-    slot: LogKey,
+    log_key: LogKey,
     /// The offset that a reader waits for. It is `None` if the whole log is checked.
     wanted: Option<i64>,
     /// Whether the other replicas are asked to check their logs if damage is found.
@@ -98,30 +98,34 @@ pub struct Repairs {
     lookups: u32,
 }
 
-/// The log in `slot`, if it is in service and its partition has other replicas.
-fn repairable<'a>(cx: &'a Context<'_>, slot: LogKey) -> Option<&'a Log<LogMemory>> {
-    let hosted = cx.logs.get(slot).filter(|it| !it.deleted && !cx.world.stopping)?;
-    let replicas = &cx.world.image.partition(hosted.of.topic, hosted.of.index)?.replicas;
+/// The log `log_key`, if it is in service and its partition has other replicas.
+fn repairable<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Log<LogMemory>> {
+    let hosted = cx.logs.get(log_key).filter(|it| !it.deleted && !cx.world.stopping)?;
+    let replicas = &cx
+        .world
+        .image
+        .partition(hosted.topic_partition.topic, hosted.topic_partition.index)?
+        .replicas;
     Some(&hosted.partition.log).filter(|log| replicas.len() > 1 && !log.is_failed())
 }
 
 impl Repairs {
     /// A read at `offset` has found damage. Returns whether the reader should wait for the repair.
-    pub fn found(&mut self, cx: &Context<'_>, slot: LogKey, offset: i64) -> bool {
-        if repairable(cx, slot).is_none() {
+    pub fn found(&mut self, cx: &Context<'_>, log_key: LogKey, offset: i64) -> bool {
+        if repairable(cx, log_key).is_none() {
             return false;
         }
-        if !self.damaged.contains_key(&slot) {
-            let damage = self.note(cx, slot, offset);
+        if !self.damaged.contains_key(&log_key) {
+            let damage = self.note(cx, log_key, offset);
             damage.retry_ms = None;
             damage.must_warn = true;
-            self.begin(cx, slot, Some(offset), true);
-            self.verify(cx, slot);
+            self.begin(cx, log_key, Some(offset), true);
+            self.verify(cx, log_key);
         }
-        cx.core.steady_ms() - self.note(cx, slot, offset).since_ms < READERS_WAIT_MS
+        cx.core.steady_ms() - self.note(cx, log_key, offset).since_ms < READERS_WAIT_MS
     }
 
-    fn note(&mut self, cx: &Context<'_>, slot: LogKey, offset: i64) -> &mut Damage {
+    fn note(&mut self, cx: &Context<'_>, log_key: LogKey, offset: i64) -> &mut Damage {
         let since_ms = cx.core.steady_ms();
         let retry_ms = Some(since_ms + RETRY_MS);
         let new = Damage {
@@ -132,24 +136,30 @@ impl Repairs {
             has_failed: false,
             must_warn: false,
         };
-        let damage = self.damaged.entry(slot).or_insert(new);
+        let damage = self.damaged.entry(log_key).or_insert(new);
         damage.offset = offset;
         damage.is_confirmed = true;
         damage
     }
 
     /// Checks a whole log in the background, unless that is happening already.
-    pub fn verify(&mut self, cx: &Context<'_>, slot: LogKey) {
+    pub fn verify(&mut self, cx: &Context<'_>, log_key: LogKey) {
         let mut tasks = self.waiting.iter().chain(self.running.iter().map(|(task, _)| task));
-        if !tasks.any(|task| task.slot == slot && task.wanted.is_none()) {
-            self.begin(cx, slot, None, false);
+        if !tasks.any(|task| task.log_key == log_key && task.wanted.is_none()) {
+            self.begin(cx, log_key, None, false);
         }
     }
 
-    fn begin(&mut self, cx: &Context<'_>, slot: LogKey, wanted: Option<i64>, warns_others: bool) {
-        match repairable(cx, slot).and_then(|log| log.check_from(wanted.unwrap_or(0))) {
-            Some(check) => self.queue(Task { slot, wanted, warns_others, check, patched: None }),
-            None if wanted.is_some() => drop(self.damaged.remove(&slot)),
+    fn begin(
+        &mut self,
+        cx: &Context<'_>,
+        log_key: LogKey,
+        wanted: Option<i64>,
+        warns_others: bool,
+    ) {
+        match repairable(cx, log_key).and_then(|log| log.check_from(wanted.unwrap_or(0))) {
+            Some(check) => self.queue(Task { log_key, wanted, warns_others, check, patched: None }),
+            None if wanted.is_some() => drop(self.damaged.remove(&log_key)),
             None => {}
         }
     }
@@ -164,7 +174,7 @@ impl Repairs {
     /// Continues a task at `offset` with a new check, or ends it if nothing is left to check.
     fn continue_at(&mut self, cx: &Context<'_>, task: Task, offset: i64) {
         let is_wanted = task.wanted.is_none_or(|wanted| offset <= wanted);
-        match repairable(cx, task.slot).and_then(|log| log.check_from(offset)) {
+        match repairable(cx, task.log_key).and_then(|log| log.check_from(offset)) {
             Some(check) if is_wanted => self.queue(Task { check, ..task }),
             _ => self.end(cx, &task),
         }
@@ -175,10 +185,10 @@ impl Repairs {
         if task.wanted.is_none() {
             return;
         }
-        let Some(damage) = self.damaged.get_mut(&task.slot) else { return };
+        let Some(damage) = self.damaged.get_mut(&task.log_key) else { return };
         damage.retry_ms = Some(cx.core.steady_ms() + RETRY_MS);
         if task.patched.is_some() && !damage.has_failed {
-            self.damaged.remove(&task.slot);
+            self.damaged.remove(&task.log_key);
         }
     }
 
@@ -186,24 +196,24 @@ impl Repairs {
     pub fn tick(&mut self, cx: &Context<'_>) {
         let now_ms = cx.core.steady_ms();
         let mut due = Vec::new();
-        self.damaged.retain(|slot, damage| {
+        self.damaged.retain(|log_key, damage| {
             if damage.retry_ms.take_if(|at_ms| *at_ms <= now_ms).is_none() {
                 return true;
             }
             if damage.is_confirmed {
-                due.push((*slot, damage.offset, damage.must_warn));
+                due.push((*log_key, damage.offset, damage.must_warn));
             }
             std::mem::take(&mut damage.is_confirmed)
         });
-        for (slot, offset, must_warn) in due {
-            self.begin(cx, slot, Some(offset), must_warn);
+        for (log_key, offset, must_warn) in due {
+            self.begin(cx, log_key, Some(offset), must_warn);
         }
     }
 
     /// The directories of the logs whose repair has failed, for `/health`.
     pub fn unrepaired(&self, cx: &Context<'_>) -> Vec<String> {
         let failed = self.damaged.iter().filter(|(_, damage)| damage.has_failed);
-        let logs = failed.filter_map(|(slot, _)| cx.logs.get(*slot));
+        let logs = failed.filter_map(|(log_key, _)| cx.logs.get(*log_key));
         logs.map(|hosted| hosted.partition.log.dir().display().to_string()).collect()
     }
 
@@ -224,7 +234,7 @@ impl Repairs {
             None => self.waiting.pop_front().map(|task| (task, Stage::Job)),
         };
         let Some((task, stage)) = next else { return };
-        if repairable(cx, task.slot).is_none_or(|log| log.is_check_stale(&task.check)) {
+        if repairable(cx, task.log_key).is_none_or(|log| log.is_check_stale(&task.check)) {
             if let Some(link) = &mut self.link {
                 link.set_address(cx.core, None);
             }
@@ -260,18 +270,21 @@ impl Repairs {
             cx.core,
             brokers.last().and_then(|id| Destination::broker(cx.world, *id)),
         );
-        let (Some(hosted), false) = (cx.logs.get(task.slot), brokers.is_empty()) else {
+        let (Some(hosted), false) = (cx.logs.get(task.log_key), brokers.is_empty()) else {
             return Stage::Sealing { copies };
         };
         let failures = link.failures();
         if link.poll(cx.core, &cx.shared.cluster.resolver, true) {
             self.lookups = 0;
-            let TopicPartition { topic: topic_id, index } = hosted.of;
+            let TopicPartition { topic: topic_id, index } = hosted.topic_partition;
             if task.warns_others && link.version(&link::API).is_some() {
-                let entries = vec![Entry { stream: hosted.of.stream(0), action: Action::Verify }];
+                let entries = vec![Entry {
+                    stream: hosted.topic_partition.stream(0),
+                    action: Action::Verify,
+                }];
                 let report = Report { entries, ..Report::default() };
                 link.post(cx.core, &link::API, |out| report.encode(out));
-                self.damaged.entry(task.slot).and_modify(|damage| damage.must_warn = false);
+                self.damaged.entry(task.log_key).and_modify(|damage| damage.must_warn = false);
             }
             let partitions = vec![FetchPartition {
                 partition: index,
@@ -317,7 +330,9 @@ impl Repairs {
             return;
         };
         let Some((task, Stage::Fetching { brokers, copies })) = &mut self.running else { return };
-        let (Some(broker), Some(log)) = (brokers.pop(), repairable(cx, task.slot)) else { return };
+        let (Some(broker), Some(log)) = (brokers.pop(), repairable(cx, task.log_key)) else {
+            return;
+        };
         let Ok(response) = FetchResponse::decode(response.version, response.body()) else { return };
         let Some(data) = response.responses.first().and_then(|it| it.partitions.first()) else {
             return;
@@ -333,15 +348,15 @@ impl Repairs {
     /// Starts to write the best of `copies` into the task's gap, if the log allows that now.
     fn refill(&mut self, cx: &mut Context<'_>, task: Task, copies: Vec<Fetched>) {
         let gap = task.check.offset()..task.check.end_offset();
-        let others = other_replicas(cx, task.slot);
-        let partition = &mut cx.logs.get_mut(task.slot).expect("it is repairable").partition;
+        let others = other_replicas(cx, task.log_key);
+        let partition = &mut cx.logs.get_mut(task.log_key).expect("it is repairable").partition;
         let start = gap.start.max(partition.log.log_start_offset());
         let kept_from = partition.followers().iter().map(|it| it.log_start).min().unwrap_or(0);
         let kept_from = kept_from.min(gap.end).min(partition.high_watermark());
         if start == partition.log.log_start_offset() && start < kept_from {
             // All followers have deleted these records too, so they have expired and are not lost.
             partition.log.advance_log_start(kept_from);
-            cx.logs.touch(task.slot);
+            cx.logs.touch(task.log_key);
             return self.continue_in_gap(cx, task, kept_from);
         }
         let plan = |it: &Fetched| partition.log.plan_refill(gap.clone(), &it.batches, &it.aborted);
@@ -365,12 +380,12 @@ impl Repairs {
             return;
         }
         if !absent.is_empty() {
-            give_up(cx, task.slot, absent);
+            give_up(cx, task.log_key, absent);
         }
         let Some(refill) = best else { return self.continue_in_gap(cx, task, gap.end) };
         let check = task.check.clone();
-        let mut disk = cx.log_dir(task.slot).blocking();
-        cx.spawn(cx.logs.dir_of(task.slot), Queue::Ordered, move || {
+        let mut disk = cx.log_dir(task.log_key).blocking();
+        cx.spawn(cx.logs.dir_of(task.log_key), Queue::Ordered, move || {
             let written = refill.write(&mut disk).map(|()| Box::new(refill));
             Completion::Repair(check, RepairJob::Refilled(written))
         });
@@ -379,7 +394,7 @@ impl Repairs {
 
     /// Continues a task that has made progress with its gap. The readers' wait begins anew.
     fn continue_in_gap(&mut self, cx: &Context<'_>, task: Task, offset: i64) {
-        if let Some(damage) = self.damaged.get_mut(&task.slot) {
+        if let Some(damage) = self.damaged.get_mut(&task.log_key) {
             damage.has_failed = false;
             damage.since_ms = cx.core.steady_ms();
         }
@@ -390,7 +405,7 @@ impl Repairs {
 
     fn refilled(&mut self, cx: &mut Context<'_>, task: Task, refill: &Refill) {
         let log =
-            &mut cx.logs.get_mut(task.slot).expect("a log stays during its patch").partition.log;
+            &mut cx.logs.get_mut(task.log_key).expect("a log stays during its patch").partition.log;
         log.finish_refill(refill);
         cx.counters.replication.repairs += 1;
         let partition = log.dir().display();
@@ -415,20 +430,20 @@ impl Repairs {
     pub fn job_done(&mut self, cx: &mut Context<'_>, mut check: SegmentCheck, job: RepairJob) {
         let (task, _) = self.running.take().expect("a job belongs to the running task");
         if let RepairJob::Patched(_) | RepairJob::Refilled(_) = job {
-            let hosted = cx.logs.get_mut(task.slot).expect("a log stays during its patch");
+            let hosted = cx.logs.get_mut(task.log_key).expect("a log stays during its patch");
             hosted.partition.log.end_patch(&mut check);
-            cx.disk.handles.close_readers(task.slot);
-            cx.logs.touch(task.slot);
+            cx.disk.handles.close_readers(task.log_key);
+            cx.logs.touch(task.log_key);
         }
         let task = Task { check, ..task };
         let offset = task.check.offset();
         let end_offset = task.check.end_offset();
         let is_at_gap = task.check.gap().is_some()
-            && repairable(cx, task.slot).is_some_and(|log| log.is_gap_suspect(end_offset));
+            && repairable(cx, task.log_key).is_some_and(|log| log.is_gap_suspect(end_offset));
         match job {
             RepairJob::Refilled(Ok(refill)) => self.refilled(cx, task, &refill),
             // The next poll finds that the check is stale, and plans a new one.
-            _ if repairable(cx, task.slot).is_none_or(|it| it.is_check_stale(&task.check)) => {
+            _ if repairable(cx, task.log_key).is_none_or(|it| it.is_check_stale(&task.check)) => {
                 self.queue(task)
             }
             RepairJob::Checked(Ok(Checked::Damaged)) if task.patched == Some(offset) => {
@@ -438,7 +453,7 @@ impl Repairs {
                 self.continue_at(cx, task, end_offset)
             }
             RepairJob::Checked(Ok(Checked::Damaged | Checked::Intact)) => {
-                let brokers = other_replicas(cx, task.slot);
+                let brokers = other_replicas(cx, task.log_key);
                 self.running = Some((task, Stage::Fetching { brokers, copies: Vec::new() }));
             }
             RepairJob::Checked(Ok(Checked::More)) if task.wanted.is_some_and(|it| it < offset) => {
@@ -456,7 +471,7 @@ impl Repairs {
     }
 
     fn repaired(&mut self, cx: &mut Context<'_>, task: Task) {
-        let file = cx.log_dir(task.slot).data.path(task.check.path());
+        let file = cx.log_dir(task.log_key).data.path(task.check.path());
         let position = task.check.position();
         tracing::warn!(
             file = %file.display(),
@@ -464,8 +479,8 @@ impl Repairs {
             "repaired a damaged segment from another replica: check this disk"
         );
         cx.counters.replication.repairs += 1;
-        cx.emit(Event::Repaired(task.slot));
-        if let Some(damage) = self.damaged.get_mut(&task.slot) {
+        cx.emit(Event::Repaired(task.log_key));
+        if let Some(damage) = self.damaged.get_mut(&task.log_key) {
             damage.has_failed = false;
         }
         // The task goes on at the same place, so it reads the patch back.
@@ -475,10 +490,10 @@ impl Repairs {
 
     fn fail(&mut self, cx: &mut Context<'_>, task: Task, why: &dyn std::fmt::Display) {
         cx.counters.replication.repairs_failed += 1;
-        let damage = self.note(cx, task.slot, task.wanted.unwrap_or(task.check.offset()));
+        let damage = self.note(cx, task.log_key, task.wanted.unwrap_or(task.check.offset()));
         if !damage.has_failed {
             damage.has_failed = true;
-            let file = cx.log_dir(task.slot).data.path(task.check.path());
+            let file = cx.log_dir(task.log_key).data.path(task.check.path());
             let position = task.check.position();
             let file = file.display();
             tracing::error!(%file, position, %why, "cannot repair a damaged segment: retrying");
@@ -491,12 +506,12 @@ impl Repairs {
 /// Starts one step of a check. It has a low priority unless a reader waits for it.
 fn check(cx: &mut Context<'_>, task: &Task) -> Stage {
     let mut check = task.check.clone();
-    let mut disk = cx.log_dir(task.slot).blocking();
+    let mut disk = cx.log_dir(task.log_key).blocking();
     let job = move || {
         let job = RepairJob::Checked(check.step(&mut disk));
         Completion::Repair(check, job)
     };
-    let dir = cx.logs.dir_of(task.slot);
+    let dir = cx.logs.dir_of(task.log_key);
     match task.wanted {
         Some(_) => cx.spawn(dir, Queue::Unordered, job),
         None => cx.run_background(dir, CHECK_STEP_BYTES as u64, job),
@@ -506,14 +521,14 @@ fn check(cx: &mut Context<'_>, task: &Task) -> Stage {
 
 /// Starts to patch the segment with the first of `copies` that fits, if the log allows that now.
 fn patch(cx: &mut Context<'_>, task: &Task, copies: Vec<Fetched>) -> Stage {
-    cx.logs.touch(task.slot);
-    let log = cx.logs.get_mut(task.slot).map(|hosted| &mut hosted.partition.log);
+    cx.logs.touch(task.log_key);
+    let log = cx.logs.get_mut(task.log_key).map(|hosted| &mut hosted.partition.log);
     if !log.is_some_and(|log| log.begin_patch(&task.check)) {
         return Stage::Sealing { copies };
     }
     let mut check = task.check.clone();
-    let mut disk = cx.log_dir(task.slot).blocking();
-    cx.spawn(cx.logs.dir_of(task.slot), Queue::Ordered, move || {
+    let mut disk = cx.log_dir(task.log_key).blocking();
+    cx.spawn(cx.logs.dir_of(task.log_key), Queue::Ordered, move || {
         let mut results = copies.iter().map(|copy| check.patch(&mut disk, &copy.batches));
         let result: Option<Result<bool, DiskError>> = results.find(|it| *it != Ok(false));
         Completion::Repair(check, RepairJob::Patched(result.unwrap_or(Ok(false))))

@@ -15,9 +15,9 @@ use crate::logs::checkpoints::Checkpoints;
 /// lets consumers read only up to the checkpoint.
 const CHECKPOINT_SECONDS: i64 = 5;
 
-/// Sends the proposal of the leader in `slot` on its way, if it has a new one.
-pub fn propose_isr(cx: &mut Context<'_>, slot: LogKey) {
-    if let Some(hosted) = cx.logs.get_mut(slot)
+/// Sends the proposal of the leader in `log_key` on its way, if it has a new one.
+pub fn propose_isr(cx: &mut Context<'_>, log_key: LogKey) {
+    if let Some(hosted) = cx.logs.get_mut(log_key)
         && let Some(change) = hosted.partition.take_isr_change()
     {
         let in_sync =
@@ -28,14 +28,14 @@ pub fn propose_isr(cx: &mut Context<'_>, slot: LogKey) {
             let partition = hosted.partition.log.dir().display();
             tracing::warn!(%partition, ?lagging, "removing lagging followers from the ISR");
         }
-        cx.shared.cluster.post(MembershipMessage::ChangeIsr(hosted.of, change));
+        cx.shared.cluster.post(MembershipMessage::ChangeIsr(hosted.topic_partition, change));
     }
 }
 
 /// Logs an error if a follower whose last record has `last_epoch` has diverged within the present
 /// leader epoch. That must never happen, because this leader has appended all records of its epoch.
-pub fn check_divergence(cx: &mut Context<'_>, slot: LogKey, replica_id: i32, last_epoch: i32) {
-    if let Some(partition) = cx.logs.get(slot).map(|hosted| &hosted.partition)
+pub fn check_divergence(cx: &mut Context<'_>, log_key: LogKey, replica_id: i32, last_epoch: i32) {
+    if let Some(partition) = cx.logs.get(log_key).map(|hosted| &hosted.partition)
         && last_epoch == partition.leader_epoch
         && cx.log_limiter.allow()
     {
@@ -51,13 +51,17 @@ pub fn check_divergence(cx: &mut Context<'_>, slot: LogKey, replica_id: i32, las
 }
 
 /// The controller has refused a proposal.
-pub fn isr_change_refused(cx: &mut Context<'_>, of: TopicPartition, change: &IsrChange) {
+pub fn isr_change_refused(
+    cx: &mut Context<'_>,
+    topic_partition: TopicPartition,
+    change: &IsrChange,
+) {
     cx.counters.replication.isr_refusals += 1;
-    if let Some(Place::Leader(slot)) = cx.world.place(of)
-        && let Some(hosted) = cx.logs.get_mut(slot)
+    if let Some(Place::Leader(log_key)) = cx.world.place(topic_partition)
+        && let Some(hosted) = cx.logs.get_mut(log_key)
     {
         hosted.partition.isr_change_refused(change);
-        cx.logs.touch(slot);
+        cx.logs.touch(log_key);
     }
 }
 
@@ -65,10 +69,10 @@ pub fn isr_change_refused(cx: &mut Context<'_>, of: TopicPartition, change: &Isr
 /// due.
 pub fn tick(cx: &mut Context<'_>) {
     let now_ms = cx.core.steady_ms();
-    for slot in cx.logs.keys().collect::<Vec<_>>() {
-        let Some(hosted) = cx.logs.get_mut(slot).filter(|it| !it.deleted) else { continue };
+    for log_key in cx.logs.keys().collect::<Vec<_>>() {
+        let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| !it.deleted) else { continue };
         if hosted.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
-            cx.logs.touch(slot);
+            cx.logs.touch(log_key);
         }
     }
     if now_ms / 1000 % CHECKPOINT_SECONDS == 0 {

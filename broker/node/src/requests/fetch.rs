@@ -625,16 +625,16 @@ impl Fetches {
         let result = &pending.results[at];
         let Tiered::Local(from) = result.tiered else { unreachable!("it is read from the disk") };
         let upto = result.readable(pending.isolation);
-        let Ok(Place::Leader(slot) | Place::Follower(slot)) = place else { return };
+        let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = place else { return };
         match cold {
             Cold::Records(plan) => {
                 let purpose = ReadFor::Fetch { entry_ref, from, upto, bytes_max };
-                let read = ColdRead { slot, purpose, plan: within_a_read(plan) };
+                let read = ColdRead { log_key, purpose, plan: within_a_read(plan) };
                 pending.reading.insert(at, LongRead::of(&read));
                 cx.emit(Event::Read(read));
             }
             Cold::Aborted(next) => {
-                aborted::read_index(cx, entry_ref, slot, next);
+                aborted::read_index(cx, entry_ref, log_key, next);
             }
         }
     }
@@ -651,17 +651,17 @@ impl Fetches {
         min_one: bool,
     ) -> (Fetched, Option<Cold>) {
         let error = |code| (Fetched::error(fetch, code), None);
-        let slot = match place {
-            Ok(Place::Leader(slot) | Place::Follower(slot)) => slot,
+        let log_key = match place {
+            Ok(Place::Leader(log_key) | Place::Follower(log_key)) => log_key,
             Ok(Place::Failed) => return error(ErrorCode::KafkaStorageError),
             Ok(Place::Opening | Place::OtherShard(_) | Place::NoReplica) => {
                 return error(ErrorCode::NotLeaderOrFollower);
             }
             Err(code) => return error(code),
         };
-        let mut result = replicas::admit(cx, slot, fetch, requester)
+        let mut result = replicas::admit(cx, log_key, fetch, requester)
             .unwrap_or_else(|code| Fetched::error(fetch, code));
-        let Some(hosted) = cx.logs.get(slot).filter(|_| !result.is_urgent()) else {
+        let Some(hosted) = cx.logs.get(log_key).filter(|_| !result.is_urgent()) else {
             return (result, None);
         };
         let throttle = match requester {
@@ -673,10 +673,10 @@ impl Fetches {
             return (result, None);
         }
         let offsets = fetch.offset..result.readable(isolation);
-        let plan = match reads::read(cx, slot, offsets, bytes_max, min_one) {
+        let plan = match reads::read(cx, log_key, offsets, bytes_max, min_one) {
             Ok(Read::Local(from)) => {
                 result.tiered = Tiered::Local(from);
-                let hosted = cx.logs.get(slot).expect("it was just admitted");
+                let hosted = cx.logs.get(log_key).expect("it was just admitted");
                 hosted.partition.read(from, isolation, bytes_max, min_one)
             }
             Ok(Read::Records(slices, aborted)) => {
@@ -823,8 +823,8 @@ impl Fetches {
     }
 
     /// What [`Fetched::marks`] would be now.
-    fn marks(&self, cx: &Context<'_>, slot: LogKey) -> Option<(i64, i64, i64, i32, u32)> {
-        let (it, epoch) = cx.logs.get(slot).map(|it| (&it.partition, it.partition_epoch))?;
+    fn marks(&self, cx: &Context<'_>, log_key: LogKey) -> Option<(i64, i64, i64, i32, u32)> {
+        let (it, epoch) = cx.logs.get(log_key).map(|it| (&it.partition, it.partition_epoch))?;
         let log_start = it.log.log_start_offset();
         let durable = it.log.durable_offset();
         Some((it.high_watermark(), log_start, durable, epoch, it.bucket_wakes()))
@@ -834,8 +834,8 @@ impl Fetches {
     fn watch_all(&mut self, cx: &mut Context<'_>, key: FetchKey, watcher: Watcher, begin: bool) {
         let Some(pending) = self.pending.get(key) else { return };
         for (_, place) in &pending.fetches {
-            let Ok(Place::Leader(slot) | Place::Follower(slot)) = *place else { continue };
-            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = *place else { continue };
+            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
             if begin { hosted.partition.watch(watcher) } else { hosted.partition.unwatch(watcher) }
         }
     }
@@ -970,8 +970,8 @@ impl Fetches {
             .iter()
             .zip(&pending.results)
             .filter(|((_, place), result)| {
-                matches!(*place, Ok(Place::Leader(slot) | Place::Follower(slot))
-                    if result.high_watermark >= 0 && self.marks(cx, slot) != Some(result.marks()))
+                matches!(*place, Ok(Place::Leader(log_key) | Place::Follower(log_key))
+                    if result.high_watermark >= 0 && self.marks(cx, log_key) != Some(result.marks()))
             })
             .map(|((fetch, _), _)| fetch.place)
             .collect();
@@ -1000,8 +1000,8 @@ impl Fetches {
     ) {
         let Some(pending) = self.pending.get(key) else { return };
         for (fetch, place) in &pending.fetches {
-            let Ok(Place::Leader(slot) | Place::Follower(slot)) = *place else { continue };
-            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = *place else { continue };
+            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
             let watcher = SessionWatcher { shard, session, place: fetch.place };
             hosted.partition.watch_session(watcher);
         }

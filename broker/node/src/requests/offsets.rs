@@ -83,23 +83,28 @@ impl OffsetLookups {
         self.look_up_offsets(cx, Origin::Client(to, respond, Arc::new(())), lookups, places);
     }
 
-    /// Begins a lookup in the log in `slot` for a share partition, which gets the result by an
+    /// Begins a lookup in the log `log_key` for a share partition, which gets the result by an
     /// event.
     pub fn find_for_share(
         &mut self,
         cx: &mut Context<'_>,
         share: SharePartitionKey,
         lookup: OffsetLookup,
-        slot: LogKey,
+        log_key: LogKey,
     ) {
-        self.look_up_offsets(cx, Origin::Share(share), vec![lookup], vec![Ok(Place::Leader(slot))]);
+        self.look_up_offsets(
+            cx,
+            Origin::Share(share),
+            vec![lookup],
+            vec![Ok(Place::Leader(log_key))],
+        );
     }
 
     /// Looks up the high watermarks of partitions that this broker leads.
     pub fn find_ends(&mut self, cx: &mut Context<'_>, EndLookup { call, partitions }: EndLookup) {
-        let lookups = (0..).zip(partitions).map(|(entry, (_, of))| OffsetLookup {
+        let lookups = (0..).zip(partitions).map(|(entry, (_, topic_partition))| OffsetLookup {
             entry,
-            of,
+            topic_partition,
             leader_epoch: -1,
             timestamp: LATEST,
             isolation: Isolation::Uncommitted,
@@ -131,7 +136,7 @@ impl OffsetLookups {
         self.postponed_count = 0;
         for mut request in std::mem::take(&mut self.postponed) {
             for (lookup, place) in request.lookups.iter().zip(&mut request.places) {
-                opening::refresh_place(cx, lookup.of, place);
+                opening::refresh_place(cx, lookup.topic_partition, place);
             }
             self.begin_or_postpone(cx, request);
         }
@@ -154,8 +159,9 @@ impl OffsetLookups {
 
     fn begin_or_postpone(&mut self, cx: &mut Context<'_>, request: Postponed) {
         let mut entries = request.lookups.iter().zip(&request.places);
-        if entries.any(|(it, place)| *place == Ok(Place::Opening) && opening::will_lead(cx, it.of))
-            && cx.core.now() < request.until
+        if entries.any(|(it, place)| {
+            *place == Ok(Place::Opening) && opening::will_lead(cx, it.topic_partition)
+        }) && cx.core.now() < request.until
             && self.postponed_count < POSTPONED_MAX
         {
             self.postponed_count += request.lookups.len();
@@ -171,14 +177,14 @@ impl OffsetLookups {
         for (at, (lookup, place)) in lookups.iter().zip(&places).enumerate() {
             match *place {
                 Err(code) => results[at] = OffsetFound::error(lookup, code),
-                Ok(Place::Leader(slot) | Place::Follower(slot)) => {
-                    match self.offset_here(cx, lookup, slot) {
+                Ok(Place::Leader(log_key) | Place::Follower(log_key)) => {
+                    match self.offset_here(cx, lookup, log_key) {
                         Ok(Ok(found)) => results[at] = OffsetFound::of(lookup, found),
                         Ok(Err(search)) => {
-                            if lookup.timestamp >= 0 && hides_committed(cx, lookup, slot) {
+                            if lookup.timestamp >= 0 && hides_committed(cx, lookup, log_key) {
                                 if_not_found[at] = ErrorCode::OffsetNotAvailable;
                             }
-                            searches.push((at, slot, search));
+                            searches.push((at, log_key, search));
                         }
                         Err(code) => results[at] = OffsetFound::error(lookup, code),
                     }
@@ -209,9 +215,9 @@ impl OffsetLookups {
             let wanted = Weak::clone(&wanted);
             cx.post(shard, Message::Offsets { request: key, lookups, wanted });
         }
-        for (at, slot, (target, from, upto)) in searches {
+        for (at, log_key, (target, from, upto)) in searches {
             let purpose = ReadFor::Offsets { request: key, at, target, from, upto };
-            cx.emit(Event::Search(ColdRead { slot, purpose, plan: ReadPlan::Empty }));
+            cx.emit(Event::Search(ColdRead { log_key, purpose, plan: ReadPlan::Empty }));
         }
     }
 
@@ -222,20 +228,21 @@ impl OffsetLookups {
         &self,
         cx: &Context<'_>,
         lookup: &OffsetLookup,
-        slot: LogKey,
+        log_key: LogKey,
     ) -> Result<Result<Found, (i64, i64, i64)>, ErrorCode> {
-        let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let hosted = cx.logs.get(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let partition = &hosted.partition;
         let leads = match partition.check_epoch(lookup.leader_epoch) {
             // A stalled broker resigns before its partitions learn of the new leader.
-            Ok(()) => cx.world.place(hosted.of) != Some(Place::Follower(slot)),
+            Ok(()) => cx.world.place(hosted.topic_partition) != Some(Place::Follower(log_key)),
             Err(ErrorCode::NotLeaderOrFollower) => false,
             Err(code) => return Err(code),
         };
         if !leads && !lookup.is_for_any_replica {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        if [LATEST, MAX_TIMESTAMP].contains(&lookup.timestamp) && hides_committed(cx, lookup, slot)
+        if [LATEST, MAX_TIMESTAMP].contains(&lookup.timestamp)
+            && hides_committed(cx, lookup, log_key)
         {
             return Err(ErrorCode::OffsetNotAvailable);
         }
@@ -243,10 +250,10 @@ impl OffsetLookups {
         let local_start = partition.log.local_start_offset();
         let high = partition.readable_offset(lookup.isolation);
         Ok(match lookup.timestamp {
-            LATEST if !leads => Ok(log_end(cx, slot)),
+            LATEST if !leads => Ok(log_end(cx, log_key)),
             LATEST => Ok(Some((high, -1, partition.leader_epoch))),
-            EARLIEST => Ok(with_epoch(cx, slot, start)),
-            EARLIEST_LOCAL => Ok(with_epoch(cx, slot, local_start)),
+            EARLIEST => Ok(with_epoch(cx, log_key, start)),
+            EARLIEST_LOCAL => Ok(with_epoch(cx, log_key, local_start)),
             target => Err((target, start, high)),
         })
     }
@@ -257,7 +264,7 @@ impl OffsetLookups {
         let ReadFor::Offsets { request, at, target, from, .. } = &mut read.purpose else { return };
         let request = *request;
         let at = *at;
-        let found = match reads::search(cx, read.slot, *target, *from) {
+        let found = match reads::search(cx, read.log_key, *target, *from) {
             Ok(Step::Batch(timestamp, batch)) => {
                 *target = timestamp;
                 return disk.search_batch(cx, read, batch);
@@ -266,8 +273,10 @@ impl OffsetLookups {
                 *target = timestamp;
                 return disk.search(cx, read);
             }
-            Ok(Step::Offset(offset)) => Ok(offset.and_then(|it| with_epoch(cx, read.slot, it))),
-            Err(Blocked::Loading) => return self.waiting.entry(read.slot).or_default().push(read),
+            Ok(Step::Offset(offset)) => Ok(offset.and_then(|it| with_epoch(cx, read.log_key, it))),
+            Err(Blocked::Loading) => {
+                return self.waiting.entry(read.log_key).or_default().push(read);
+            }
             // Clients of every version retry on this error code.
             Err(Blocked::Unavailable) => Err(ErrorCode::LeaderNotAvailable),
             Err(Blocked::Refused(code)) => Err(code),
@@ -275,9 +284,9 @@ impl OffsetLookups {
         self.offset_search_done(cx, request, at, found);
     }
 
-    /// Continues the searches that wait for the bucket, in the log in `slot`.
-    pub fn resume_searches(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        for read in self.waiting.remove(&slot).unwrap_or_default() {
+    /// Continues the searches that wait for the bucket, in the log `log_key`.
+    pub fn resume_searches(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        for read in self.waiting.remove(&log_key).unwrap_or_default() {
             cx.emit(Event::Search(read));
         }
     }
@@ -330,7 +339,8 @@ impl OffsetLookups {
                 let end = |it: OffsetFound| {
                     if it.error.is_none() { Ok(it.offset) } else { Err(it.error) }
                 };
-                let ends = lookups.iter().map(|it| it.of).zip(results.into_iter().map(end));
+                let ends =
+                    lookups.iter().map(|it| it.topic_partition).zip(results.into_iter().map(end));
                 cx.post(cx.world.shard, Message::EndsFound { request, ends: ends.collect() });
             }
         }
@@ -355,7 +365,8 @@ impl OffsetLookups {
         lookups: Vec<OffsetLookup>,
     ) {
         let place = |lookup: &OffsetLookup| {
-            let place = cx.world.place(lookup.of).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            let place =
+                cx.world.place(lookup.topic_partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             if matches!(origin, Origin::Shard(..)) { place.if_owned() } else { Ok(place) }
         };
         let places = lookups.iter().map(place).collect();
@@ -379,8 +390,8 @@ impl OffsetLookups {
 }
 
 /// An offset of a log, with its leader epoch.
-fn with_epoch(cx: &Context<'_>, slot: LogKey, offset: i64) -> Found {
-    let partition = &cx.logs.get(slot)?.partition;
+fn with_epoch(cx: &Context<'_>, log_key: LogKey, offset: i64) -> Found {
+    let partition = &cx.logs.get(log_key)?.partition;
     let epoch = match partition.log.epochs().epoch_for_offset(offset) {
         // The present epoch begins at the end of the log, with or without a record.
         None if offset == partition.log.end_offset() => partition.leader_epoch,
@@ -390,14 +401,14 @@ fn with_epoch(cx: &Context<'_>, slot: LogKey, offset: i64) -> Found {
 }
 
 /// The end of a log, with the leader epoch of its last record.
-fn log_end(cx: &Context<'_>, slot: LogKey) -> Found {
-    let log = &cx.logs.get(slot)?.partition.log;
+fn log_end(cx: &Context<'_>, log_key: LogKey) -> Found {
+    let log = &cx.logs.get(log_key)?.partition.log;
     let end = log.end_offset();
     Some((end, -1, log.epochs().epoch_for_offset(end - 1).unwrap_or(-1)))
 }
 
 /// Whether a client may have seen more records at the previous leader than it can here (KIP-207).
-fn hides_committed(cx: &Context<'_>, lookup: &OffsetLookup, slot: LogKey) -> bool {
+fn hides_committed(cx: &Context<'_>, lookup: &OffsetLookup, log_key: LogKey) -> bool {
     lookup.isolation != Isolation::Replica
-        && cx.logs.get(slot).is_some_and(|it| it.partition.is_high_watermark_stale())
+        && cx.logs.get(log_key).is_some_and(|it| it.partition.is_high_watermark_stale())
 }

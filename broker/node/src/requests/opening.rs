@@ -15,11 +15,11 @@ use crate::context::Context;
 pub const READ_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// Whether a log that is being opened can be expected to serve clients soon.
-pub fn will_lead(cx: &Context<'_>, of: TopicPartition) -> bool {
+pub fn will_lead(cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
     let dirs = &cx.shared.dirs;
-    let home = dirs.homes().get(of);
-    cx.world.role(of) == Role::Leader
-        && cx.shared.offline.cause(of.topic, of.index).is_none()
+    let home = dirs.homes().get(topic_partition);
+    cx.world.role(topic_partition) == Role::Leader
+        && cx.shared.offline.cause(topic_partition.topic, topic_partition.index).is_none()
         && home.is_some_and(|home| !dirs.open[home.dir].is_down())
 }
 
@@ -27,10 +27,10 @@ pub fn will_lead(cx: &Context<'_>, of: TopicPartition) -> bool {
 /// failed at the old place is worth another attempt.
 pub fn refresh_place(
     cx: &Context<'_>,
-    of: TopicPartition,
+    topic_partition: TopicPartition,
     place: &mut Result<Place, ErrorCode>,
 ) -> bool {
     let Ok(old @ (Place::Opening | Place::Leader(_))) = *place else { return false };
-    *place = cx.world.place(of).unwrap_or(Place::NoReplica).if_owned();
-    (*place == Ok(Place::Opening) || *place != Ok(old)) && will_lead(cx, of)
+    *place = cx.world.place(topic_partition).unwrap_or(Place::NoReplica).if_owned();
+    (*place == Ok(Place::Opening) || *place != Ok(old)) && will_lead(cx, topic_partition)
 }

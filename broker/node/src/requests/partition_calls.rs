@@ -76,12 +76,13 @@ struct Deletion {
 
 impl Deletion {
     /// The deletion's result, or `None` while it still waits for followers.
-    fn outcome(&self, cx: &mut Context<'_>, slot: LogKey) -> Option<Result<(), ErrorCode>> {
-        let Some(hosted) = cx.logs.get_mut(slot).filter(|it| it.partition.is_leader()) else {
+    fn outcome(&self, cx: &mut Context<'_>, log_key: LogKey) -> Option<Result<(), ErrorCode>> {
+        let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| it.partition.is_leader()) else {
             return Some(Err(ErrorCode::NotLeaderOrFollower));
         };
         // An eligible leader replica can be elected without ever fetching again.
-        let metadata = cx.world.image.partition(hosted.of.topic, hosted.of.index);
+        let metadata =
+            cx.world.image.partition(hosted.topic_partition.topic, hosted.topic_partition.index);
         let is_awaited =
             |id| cx.world.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
         if hosted.partition.confirm_deletion(self.log_start, is_awaited) {
@@ -96,7 +97,7 @@ impl Deletion {
 #[derive(Default)]
 pub struct PartitionCalls {
     pending: Gathers<PartitionCallKey, Pending>,
-    /// The deletions that wait for followers, by the slot of their partition.
+    /// The deletions that wait for followers, by the key of their partition.
     deletions: BTreeMap<LogKey, Vec<Deletion>>,
     /// The markers that wait for a later turn. Each is an open part of its request.
     postponed: VecDeque<MarkerWrite>,
@@ -135,8 +136,11 @@ impl PartitionCalls {
     ) {
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
         for (topic, index) in std::mem::take(&mut markers.partitions) {
-            let leader =
-                cx.world.placed(&topic, index).ok().and_then(|(of, _)| cx.world.remote_leader(of));
+            let leader = cx
+                .world
+                .placed(&topic, index)
+                .ok()
+                .and_then(|(topic_partition, _)| cx.world.remote_leader(topic_partition));
             by_leader.entry(leader).or_default().push((topic, index));
         }
         for (leader, partitions) in by_leader {
@@ -165,8 +169,12 @@ impl PartitionCalls {
         let version = markers.transaction_version;
         let source = MarkerSource::OwnCoordinator;
         let subrequest = |(topic, index): &(String, i32)| {
-            let (of, place) = cx.world.placed(topic, *index)?;
-            Ok((of, place, PartitionRequest::WriteMarker(WriteMarker { marker, version, source })))
+            let (topic_partition, place) = cx.world.placed(topic, *index)?;
+            Ok((
+                topic_partition,
+                place,
+                PartitionRequest::WriteMarker(WriteMarker { marker, version, source }),
+            ))
         };
         let subrequests = markers.partitions.iter().map(subrequest).collect();
         let origin = Origin::Coordinator(coordinator, markers);
@@ -183,14 +191,14 @@ impl PartitionCalls {
         request: PartitionCallKey,
         entries: &[RequestEntry],
     ) {
-        let subrequest = |item: &RequestEntry| match cx.world.place(item.of) {
+        let subrequest = |item: &RequestEntry| match cx.world.place(item.topic_partition) {
             // This shard's metadata may lag, so only the coordinator's metadata decides that a
             // topic is gone.
             None if matches!(item.subrequest, PartitionRequest::WriteMarker(_)) => {
                 Err(ErrorCode::NotLeaderOrFollower)
             }
             None => Err(ErrorCode::UnknownTopicOrPartition),
-            Some(place) => Ok((item.of, place.if_owned()?, item.subrequest)),
+            Some(place) => Ok((item.topic_partition, place.if_owned()?, item.subrequest)),
         };
         let subrequests = entries.iter().map(subrequest).collect();
         let origin = Origin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
@@ -252,8 +260,8 @@ impl PartitionCalls {
         for (entry, subrequest) in (0..).zip(subrequests) {
             let answer = match subrequest {
                 Err(code) => Some(Err(code)),
-                Ok((of, Place::OtherShard(shard), subrequest)) => {
-                    remote.push(shard, RequestEntry { entry, of, subrequest });
+                Ok((topic_partition, Place::OtherShard(shard), subrequest)) => {
+                    remote.push(shard, RequestEntry { entry, topic_partition, subrequest });
                     None
                 }
                 Ok((_, place, PartitionRequest::WriteMarker(subrequest))) => {
@@ -266,11 +274,15 @@ impl PartitionCalls {
                     });
                     None
                 }
-                Ok((of, Place::Opening, PartitionRequest::MeasureSize(_)))
-                    if cx.world.role(of) != Role::NoReplica =>
+                Ok((topic_partition, Place::Opening, PartitionRequest::MeasureSize(_)))
+                    if cx.world.role(topic_partition) != Role::NoReplica =>
                 {
-                    let size =
-                        cx.shared.dirs.homes().get(of).map(|it| Answer::MeasureSize(it.closed));
+                    let size = cx
+                        .shared
+                        .dirs
+                        .homes()
+                        .get(topic_partition)
+                        .map(|it| Answer::MeasureSize(it.closed));
                     Some(size.ok_or(ErrorCode::NotLeaderOrFollower))
                 }
                 Ok((_, place, PartitionRequest::MeasureSize(_))) => {
@@ -284,13 +296,13 @@ impl PartitionCalls {
                 }
                 Ok((_, place, PartitionRequest::DeleteRecords(wanted))) => {
                     let deleted = delete_records(cx, place, wanted.before);
-                    if let (Ok(log_start), Place::Leader(slot)) = (deleted, place) {
+                    if let (Ok(log_start), Place::Leader(log_key)) = (deleted, place) {
                         let deadline_ms = cx.core.steady_ms() + i64::from(wanted.timeout_ms);
                         self.await_followers(
-                            slot,
+                            log_key,
                             Deletion { call_key: key, entry, log_start, deadline_ms },
                         );
-                        deletions.push((entry, slot));
+                        deletions.push((entry, log_key));
                     }
                     Some(deleted.map(Answer::DeleteRecords))
                 }
@@ -337,17 +349,17 @@ impl PartitionCalls {
         }
     }
 
-    fn await_followers(&mut self, slot: LogKey, deletion: Deletion) {
+    fn await_followers(&mut self, log_key: LogKey, deletion: Deletion) {
         self.pending.add_parts(deletion.call_key, 1);
-        self.deletions.entry(slot).or_default().push(deletion);
+        self.deletions.entry(log_key).or_default().push(deletion);
     }
 
-    /// Completes the deletions of the log in `slot` that all live followers have applied or that
+    /// Completes the deletions of the log `log_key` that all live followers have applied or that
     /// have timed out.
-    pub fn check_deletions(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        let Some(mut deletions) = self.deletions.remove(&slot) else { return };
+    pub fn check_deletions(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(mut deletions) = self.deletions.remove(&log_key) else { return };
         deletions.retain(|deletion| {
-            let Some(outcome) = deletion.outcome(cx, slot) else { return true };
+            let Some(outcome) = deletion.outcome(cx, log_key) else { return true };
             let failure =
                 outcome.err().map(|code| Answered { entry: deletion.entry, result: Err(code) });
             cx.post(
@@ -360,7 +372,7 @@ impl PartitionCalls {
             false
         });
         if !deletions.is_empty() {
-            self.deletions.insert(slot, deletions);
+            self.deletions.insert(log_key, deletions);
         }
     }
 
@@ -370,12 +382,12 @@ impl PartitionCalls {
         for key in self.pending.overdue(cx.core.now()) {
             self.answer(cx, coordinators, key);
         }
-        for slot in self.deletions.keys().copied().collect::<Vec<_>>() {
-            self.check_deletions(cx, slot);
+        for log_key in self.deletions.keys().copied().collect::<Vec<_>>() {
+            self.check_deletions(cx, log_key);
         }
     }
 
-    /// Holds a request back until the log start offsets of its (entry, slot) pairs are on disk.
+    /// Holds a request back until the log start offsets of its (entry, key) pairs are on disk.
     fn await_checkpoint(
         &mut self,
         cx: &mut Context<'_>,
@@ -383,13 +395,13 @@ impl PartitionCalls {
         deletions: Vec<(u32, LogKey)>,
     ) {
         let mut by_dir = BTreeMap::<_, Vec<_>>::new();
-        for (entry, slot) in &deletions {
-            by_dir.entry(cx.logs.dir_of(*slot)).or_default().push(*entry);
+        for (entry, log_key) in &deletions {
+            by_dir.entry(cx.logs.dir_of(*log_key)).or_default().push(*entry);
         }
         self.pending.add_parts(request, by_dir.len());
-        let slots: BTreeSet<_> = deletions.into_iter().map(|(_, slot)| slot).collect();
-        let report = |slot| Some(cx.logs.get_mut(slot)?.report_offsets());
-        let ends = slots.into_iter().filter_map(report).collect();
+        let log_keys: BTreeSet<_> = deletions.into_iter().map(|(_, log_key)| log_key).collect();
+        let report = |log_key| Some(cx.logs.get_mut(log_key)?.report_offsets());
+        let ends = log_keys.into_iter().filter_map(report).collect();
         cx.post(ShardId::FIRST, Message::RecoveryPoints(ends));
         for (dir, entries) in by_dir {
             let after = AfterCheckpoint::Deletions { request, entries };
@@ -405,14 +417,14 @@ impl PartitionCalls {
         &MarkerWrite { call_key, entry, place, subrequest }: &MarkerWrite,
     ) -> Result<(), ErrorCode> {
         let WriteMarker { mut marker, version, source } = subrequest;
-        let slot = match place {
-            Place::Leader(slot) => slot,
+        let log_key = match place {
+            Place::Leader(log_key) => log_key,
             Place::Failed => return Err(ErrorCode::KafkaStorageError),
             Place::Opening | Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica => {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
         };
-        let producers = led(cx, slot).ok_or(ErrorCode::NotLeaderOrFollower)?.log.producers();
+        let producers = led(cx, log_key).ok_or(ErrorCode::NotLeaderOrFollower)?.log.producers();
         let known = producers.get(marker.producer_id);
         if source == MarkerSource::OwnCoordinator
             && cx.shared.config.is_single_node()
@@ -428,16 +440,16 @@ impl PartitionCalls {
             // A marker has the epoch of its transaction or the next one, so it must not end an
             // older transaction. The coordinator repeats it after this error.
             let epoch = marker.producer_epoch.saturating_sub(1);
-            if cx.must_settle_first(slot, marker.producer_id, epoch) {
+            if cx.must_settle_first(log_key, marker.producer_id, epoch) {
                 return Err(ErrorCode::NotEnoughReplicas);
             }
         } else if known.is_some_and(|it| it.transaction_first_offset.is_some())
             && known.is_some_and(|it| it.epoch <= marker.producer_epoch)
             && cx.world.topics.named(TRANSACTIONS_TOPIC).is_some()
         {
-            return self.settlements.request(cx, slot, marker.producer_id, caller);
+            return self.settlements.request(cx, log_key, marker.producer_id, caller);
         }
-        append_marker(cx, coordinators, slot, &marker, version, &[caller])
+        append_marker(cx, coordinators, log_key, &marker, version, &[caller])
     }
 
     /// Lists a partition's producers. `told` counts the producers that the request has listed.
@@ -447,7 +459,7 @@ impl PartitionCalls {
         place: Place,
         told: &mut usize,
     ) -> Result<Vec<ProducerState>, ErrorCode> {
-        let (slot, partition) = replica(cx, place)?;
+        let (log_key, partition) = replica(cx, place)?;
         let producers = partition.log.producers();
         *told += producers.count();
         if *told > PRODUCERS_LISTED_MAX {
@@ -458,26 +470,26 @@ impl PartitionCalls {
             producers.iter().map(|(id, entry)| producer_state(id, entry)).collect();
         found.sort_unstable_by_key(|state| state.producer_id);
         for state in found.iter_mut().filter(|it| it.current_txn_start_offset >= 0) {
-            state.hanging = self.settlements.is_hanging(cx, slot, state.producer_id).into();
+            state.hanging = self.settlements.is_hanging(cx, log_key, state.producer_id).into();
         }
         Ok(found)
     }
 }
 
-/// The slot and the state of a leader or follower on this shard.
+/// The key and the state of a leader or follower on this shard.
 fn replica<'a>(
     cx: &'a mut Context<'_>,
     place: Place,
 ) -> Result<(LogKey, &'a mut Partition<LogMemory>), ErrorCode> {
-    let slot = match place {
-        Place::Leader(slot) | Place::Follower(slot) => slot,
+    let log_key = match place {
+        Place::Leader(log_key) | Place::Follower(log_key) => log_key,
         Place::Failed => return Err(ErrorCode::KafkaStorageError),
         Place::Opening | Place::OtherShard(_) | Place::NoReplica => {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
     };
-    let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
-    Ok((slot, &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
+    let hosted = cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted);
+    Ok((log_key, &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
 }
 
 fn find_epoch_end(
@@ -495,11 +507,11 @@ fn delete_records(cx: &mut Context<'_>, place: Place, before: i64) -> Result<i64
     if matches!(place, Place::Follower(_)) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    let (slot, partition) = replica(cx, place)?;
+    let (log_key, partition) = replica(cx, place)?;
     let mut advanced = Advanced::default();
     let log_start = partition.delete_records(before, &mut advanced)?;
-    cx.emit(Event::Advanced(slot, advanced));
-    cx.logs.touch(slot);
+    cx.emit(Event::Advanced(log_key, advanced));
+    cx.logs.touch(log_key);
     Ok(log_start)
 }
 

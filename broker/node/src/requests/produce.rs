@@ -91,7 +91,7 @@ enum Stage {
     Received,
     /// The batch is valid, and has the form in which it is stored.
     Checked,
-    /// The batch is checked, and its transaction was verified for the log in this slot.
+    /// The batch is checked, and its transaction was verified for the log with this key.
     Verified(LogKey, Guard),
 }
 
@@ -260,12 +260,17 @@ fn count_refusal(cx: &mut Context<'_>, to: TopicPartition) {
     cx.topic_counts(place, to.topic).refused();
 }
 
-/// What a batch of `bytes` has to wait for before the log in `slot` can take it. This first
+/// What a batch of `bytes` has to wait for before the log `log_key` can take it. This first
 /// tries to free memory for the batch.
-fn transient_wait(cx: &mut Context<'_>, slot: LogKey, stage: Stage, bytes: usize) -> Option<Wait> {
+fn transient_wait(
+    cx: &mut Context<'_>,
+    log_key: LogKey,
+    stage: Stage,
+    bytes: usize,
+) -> Option<Wait> {
     // Each partition of a request may begin a chunk, however small its batch is.
     let has_memory = cx.make_room_for_records(bytes) || cx.core.pool().free_bytes() > 0;
-    let hosted = cx.logs.get(slot)?;
+    let hosted = cx.logs.get(log_key)?;
     let is_moving = match stage {
         // A verification holds only for this opening of the log.
         Stage::Verified(..) => hosted.is_switching(),
@@ -281,7 +286,7 @@ fn transient_wait(cx: &mut Context<'_>, slot: LogKey, stage: Stage, bytes: usize
         return None;
     };
     let is_lasting =
-        hosted.deleted || hosted.partition.log.is_failed() || cx.log_dir(slot).is_down();
+        hosted.deleted || hosted.partition.log.is_failed() || cx.log_dir(log_key).is_down();
     (!is_lasting).then_some(reason)
 }
 
@@ -364,10 +369,11 @@ fn admit_in_order(
 ) -> Result<(), ProduceError> {
     // A log that knows the producer detects sequence gaps itself.
     let is_unknown = || hosted.partition.log.producers().get(header.producer_id).is_none();
-    let overtakes = (sequences.must_wait(hosted.of, header) || is_overtaking) && is_unknown();
+    let overtakes =
+        (sequences.must_wait(hosted.topic_partition, header) || is_overtaking) && is_unknown();
     if let Err(why) = reserved {
         if is_unknown() {
-            sequences.refused(hosted.of, header, steady_ms);
+            sequences.refused(hosted.topic_partition, header, steady_ms);
         }
         return Err(ProduceError::new(ErrorCode::KafkaStorageError, why));
     }
@@ -697,9 +703,10 @@ impl Produces {
         params: &mut AppendParams,
         records: Option<&[u8]>,
     ) -> Result<(), NotAppended> {
-        let is_outdated = |slot| matches!(incoming.stage, Stage::Verified(log, _) if log != slot);
-        let slot = match place {
-            Some(Place::Leader(slot)) if !is_outdated(slot) => slot,
+        let is_outdated =
+            |log_key| matches!(incoming.stage, Stage::Verified(log, _) if log != log_key);
+        let log_key = match place {
+            Some(Place::Leader(log_key)) if !is_outdated(log_key) => log_key,
             Some(Place::Opening) if will_lead(cx, incoming.to) => {
                 return Err(NotAppended::Wait(Wait::Log));
             }
@@ -716,7 +723,7 @@ impl Produces {
             }
         };
         let work = params.allowance.work;
-        let appended = self.check_and_append(cx, incoming, slot, params, records);
+        let appended = self.check_and_append(cx, incoming, log_key, params, records);
         params.allowance.settle(&self.codecs);
         if params.allowance.work != work || appended.is_err() {
             // The log has the batch, so the decompression buffers can be released.
@@ -734,18 +741,18 @@ impl Produces {
         &mut self,
         cx: &mut Context<'_>,
         incoming: IncomingBatch,
-        slot: LogKey,
+        log_key: LogKey,
         params: &mut AppendParams,
         records: Option<&[u8]>,
     ) -> Result<(), NotAppended> {
         let stage = incoming.stage;
         let records = records.or(params.landed.as_deref()).unwrap_or_default();
-        if let Some(reason) = transient_wait(cx, slot, stage, records.len()) {
+        if let Some(reason) = transient_wait(cx, log_key, stage, records.len()) {
             return Err(NotAppended::Wait(reason));
         }
         let gone =
             || ProduceError::new(ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
-        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or_else(gone)?;
+        let hosted = cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted).ok_or_else(gone)?;
         let now_ms = cx.core.wall_ms();
         let context = params.context(&hosted.partition.rules, now_ms);
         let batch = match stage {
@@ -782,7 +789,7 @@ impl Produces {
             let guard = partition
                 .begin_verification(&header, claim)
                 .map_err(|code| ProduceError::new(code, why))?;
-            let unverified = Unverified::new(cx, slot, incoming, guard, &batch);
+            let unverified = Unverified::new(cx, log_key, incoming, guard, &batch);
             params.unverified.push(unverified);
             return Ok(());
         } else if has_landed_in_place(partition, now_ms, &batch, params.landed.as_ref()) {
@@ -795,7 +802,11 @@ impl Produces {
         };
         let appended = appended.map_err(|error| {
             if is_retried_by_producer(error) {
-                self.refused_sequences.refused(hosted.of, &header, cx.core.steady_ms());
+                self.refused_sequences.refused(
+                    hosted.topic_partition,
+                    &header,
+                    cx.core.steady_ms(),
+                );
             }
             ProduceError::new(error, "The log did not take the batch.")
         })?;
@@ -806,7 +817,7 @@ impl Produces {
         cx.counters.traffic.bytes_in += header.size() as u64;
         cx.counters.copied.to_log += copied as u64;
         wait_for_acks(partition, params.acks, &appended, incoming.waiter);
-        cx.logs.touch(slot);
+        cx.logs.touch(log_key);
         Ok(())
     }
 
@@ -864,17 +875,17 @@ impl Produces {
         self.bus_work += REQUEST_WORK - params.allowance.work;
     }
 
-    /// The partition in `slot` has acknowledged a batch, or has failed with `error`.
+    /// The partition `log_key` has acknowledged a batch, or has failed with `error`.
     pub fn acknowledged(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         request: ProduceKey,
         waiter: Waiter,
         error: ErrorCode,
     ) {
         let Waiter { shard, entry, base_offset, log_append_time, .. } = waiter;
-        let log_start = cx.logs.get(slot).map_or(-1, |it| it.partition.log.log_start_offset());
+        let log_start = cx.logs.get(log_key).map_or(-1, |it| it.partition.log.log_start_offset());
         let result = if error.is_none() {
             Produced { entry, error, refusal: None, base_offset, log_append_time, log_start }
         } else {
@@ -920,13 +931,18 @@ impl Produces {
         reply(cx, &pending);
     }
 
-    /// The log in `slot` has failed: the retries of its unacknowledged batches must not be
+    /// The log `log_key` has failed: the retries of its unacknowledged batches must not be
     /// overtaken.
-    pub fn log_failed(&mut self, cx: &Context<'_>, slot: LogKey) {
-        let Some(Hosted { of, partition, .. }) = cx.logs.get(slot) else { return };
+    pub fn log_failed(&mut self, cx: &Context<'_>, log_key: LogKey) {
+        let Some(Hosted { topic_partition, partition, .. }) = cx.logs.get(log_key) else { return };
         let producers = partition.log.producers();
         let now_ms = cx.core.steady_ms();
-        self.refused_sequences.log_failed(*of, producers, partition.high_watermark(), now_ms);
+        self.refused_sequences.log_failed(
+            *topic_partition,
+            producers,
+            partition.high_watermark(),
+            now_ms,
+        );
     }
 
     /// Answers requests whose timeout has passed. Their unacknowledged records may still become

@@ -41,13 +41,13 @@ impl Saturation {
             *self = Saturation::default();
             return;
         }
-        let end = |slot| Some((slot, cx.logs.get(slot)?.partition.log.end_offset()));
+        let end = |log_key| Some((log_key, cx.logs.get(log_key)?.partition.log.end_offset()));
         let before = std::mem::replace(&mut self.ends, cx.logs.keys().filter_map(end).collect());
-        let growth = |(slot, end): (&LogKey, &i64)| Some((*slot, end - before.get(slot)?));
+        let growth = |(log_key, end): (&LogKey, &i64)| Some((*log_key, end - before.get(log_key)?));
         let mut grown: Vec<_> = self.ends.iter().filter_map(growth).filter(|it| it.1 > 0).collect();
         grown.sort_by_key(|(_, records)| Reverse(*records));
-        let named = |(slot, records)| {
-            let partition = &cx.logs.get(slot)?.partition;
+        let named = |(log_key, records)| {
+            let partition = &cx.logs.get(log_key)?.partition;
             Some((partition_dir(&partition.topic.name, partition.index), records))
         };
         self.busiest = grown.into_iter().take(PARTITIONS_NAMED).filter_map(named).collect();

@@ -51,14 +51,14 @@ impl MarkerCaller {
 pub fn append_marker(
     cx: &mut Context<'_>,
     coordinators: &mut Coordinators,
-    slot: LogKey,
+    log_key: LogKey,
     marker: &Marker,
     version: i8,
     callers: &[MarkerCaller],
 ) -> Result<(), ErrorCode> {
     cx.make_room_for_records(0);
     let now_ms = cx.core.wall_ms();
-    let partition = &mut cx.logs.get_mut(slot).ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+    let partition = &mut cx.logs.get_mut(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
     let memory = &mut PoolMemory(cx.core.pool());
     let mut advanced = Advanced::default();
     let appended = partition.append_marker(now_ms, memory, marker, version, &mut advanced)?;
@@ -74,22 +74,22 @@ pub fn append_marker(
     }
     // A group coordinator learns of a marker in its log before it can append anything else.
     for (marker, _) in &advanced.ended {
-        coordinators.marker_appended(cx, slot, marker);
+        coordinators.marker_appended(cx, log_key, marker);
     }
-    cx.logs.touch(slot);
+    cx.logs.touch(log_key);
     Ok(())
 }
 
-/// The partition in `slot`, if this shard leads it.
-pub fn led<'a>(cx: &'a Context<'_>, slot: LogKey) -> Option<&'a Partition<LogMemory>> {
-    let hosted = cx.logs.get(slot).filter(|it| !it.deleted)?;
+/// The partition `log_key`, if this shard leads it.
+pub fn led<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Partition<LogMemory>> {
+    let hosted = cx.logs.get(log_key).filter(|it| !it.deleted)?;
     hosted.partition.is_leader().then_some(&hosted.partition)
 }
 
 /// A producer in a log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Subject {
-    slot: LogKey,
+    log_key: LogKey,
     producer_id: i64,
 }
 
@@ -102,8 +102,12 @@ struct Watched {
 
 impl Watched {
     /// The transaction's partition, unless the transaction or the leadership has ended.
-    fn partition<'a>(&self, cx: &'a Context<'_>, slot: LogKey) -> Option<&'a Partition<LogMemory>> {
-        led(cx, slot).filter(|it| {
+    fn partition<'a>(
+        &self,
+        cx: &'a Context<'_>,
+        log_key: LogKey,
+    ) -> Option<&'a Partition<LogMemory>> {
+        led(cx, log_key).filter(|it| {
             it.leader_epoch == self.leader_epoch && self.case.entry(it.log.producers()).is_some()
         })
     }
@@ -145,7 +149,7 @@ impl Settlements {
         }
         if self.next_look_ms <= cx.core.steady_ms() {
             self.next_look_ms = cx.core.steady_ms() + LOOK_INTERVAL_MS;
-            let open = cx.logs.keys().flat_map(|slot| open_in(cx, slot));
+            let open = cx.logs.keys().flat_map(|log_key| open_in(cx, log_key));
             for subject in Vec::from_iter(self.watched.keys().copied().chain(open)) {
                 self.watch(cx, subject);
             }
@@ -155,16 +159,16 @@ impl Settlements {
 
     /// Brings the knowledge of a subject up to date. Returns its open transaction, if it has one.
     fn watch(&mut self, cx: &mut Context<'_>, subject: Subject) -> Option<&mut Watched> {
-        if self.watched.get(&subject).is_none_or(|it| it.partition(cx, subject.slot).is_none()) {
+        if self.watched.get(&subject).is_none_or(|it| it.partition(cx, subject.log_key).is_none()) {
             if let Some(mut ended) = self.watched.remove(&subject) {
-                let leads = led(cx, subject.slot).map(|it| it.leader_epoch);
+                let leads = led(cx, subject.log_key).map(|it| it.leader_epoch);
                 if leads == Some(ended.leader_epoch) {
                     ended.refuse(cx, ErrorCode::InvalidTxnState)
                 } else {
                     ended.refuse(cx, ErrorCode::NotLeaderOrFollower)
                 }
             }
-            let Partition { log, leader_epoch, .. } = led(cx, subject.slot)?;
+            let Partition { log, leader_epoch, .. } = led(cx, subject.log_key)?;
             let case = Case::open(cx.core.steady_ms(), log.producers(), subject.producer_id)?;
             let new = Watched { case, leader_epoch: *leader_epoch, callers: Vec::new() };
             self.watched.insert(subject, new);
@@ -180,16 +184,22 @@ impl Settlements {
     }
 
     /// Asks about the transactions that a new leader has found in its log.
-    pub fn elected(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        for subject in Vec::from_iter(open_in(cx, slot)) {
+    pub fn elected(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        for subject in Vec::from_iter(open_in(cx, log_key)) {
             self.hasten(cx, subject);
         }
     }
 
     /// Asks about a transaction that is in the way of its producer's later one.
-    pub fn superseded(&mut self, cx: &mut Context<'_>, slot: LogKey, producer_id: i64, epoch: i16) {
-        if led(cx, slot).is_some_and(|it| it.log.producers().is_open_before(producer_id, epoch))
-            && let Some(watched) = self.hasten(cx, Subject { slot, producer_id })
+    pub fn superseded(
+        &mut self,
+        cx: &mut Context<'_>,
+        log_key: LogKey,
+        producer_id: i64,
+        epoch: i16,
+    ) {
+        if led(cx, log_key).is_some_and(|it| it.log.producers().is_open_before(producer_id, epoch))
+            && let Some(watched) = self.hasten(cx, Subject { log_key, producer_id })
         {
             watched.case.is_superseded = true;
         }
@@ -200,11 +210,11 @@ impl Settlements {
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         producer_id: i64,
         caller: MarkerCaller,
     ) -> Result<(), ErrorCode> {
-        let watched = self.hasten(cx, Subject { slot, producer_id });
+        let watched = self.hasten(cx, Subject { log_key, producer_id });
         watched.ok_or(ErrorCode::InvalidTxnState)?.callers.push(caller);
         Ok(())
     }
@@ -224,7 +234,7 @@ impl Settlements {
         due.sort_unstable();
         let asked = due.into_iter().filter_map(|(_, subject)| {
             let case = &mut self.watch(cx, subject)?.case;
-            let Partition { log, topic, index, .. } = led(cx, subject.slot)?;
+            let Partition { log, topic, index, .. } = led(cx, subject.log_key)?;
             Some(((subject, Finding::Unknown), case.ask(log.producers(), &topic.name, *index)?))
         });
         let (findings, questions): (Vec<_>, Vec<_>) = asked.take(QUESTIONS_MAX).unzip();
@@ -270,7 +280,7 @@ impl Settlements {
     ) {
         let now_ms = cx.core.steady_ms();
         let Some(watched) = self.watch(cx, subject) else { return };
-        let Some(partition) = led(cx, subject.slot) else { return };
+        let Some(partition) = led(cx, subject.log_key) else { return };
         if partition.is_under_min_isr() {
             // This time must not count as waiting, because a coordinator's marker would be refused.
             finding = finding.max(Finding::NoAnswer);
@@ -290,7 +300,7 @@ impl Settlements {
             it.refuse(cx, ErrorCode::InvalidTxnState);
         }
         let callers = &watched.callers;
-        if let Err(code) = append_marker(cx, coordinators, subject.slot, &marker, 0, callers) {
+        if let Err(code) = append_marker(cx, coordinators, subject.log_key, &marker, 0, callers) {
             return watched.refuse(cx, code);
         }
         let faults = &mut cx.counters.faults;
@@ -314,9 +324,9 @@ impl Settlements {
     }
 
     /// Whether the producer has a hanging transaction in the log.
-    pub fn is_hanging(&self, cx: &Context<'_>, slot: LogKey, producer_id: i64) -> bool {
-        let watched = self.watched.get(&Subject { slot, producer_id });
-        watched.filter(|it| it.partition(cx, slot).is_some()).is_some_and(|it| {
+    pub fn is_hanging(&self, cx: &Context<'_>, log_key: LogKey, producer_id: i64) -> bool {
+        let watched = self.watched.get(&Subject { log_key, producer_id });
+        watched.filter(|it| it.partition(cx, log_key).is_some()).is_some_and(|it| {
             it.case.is_hanging(cx.core.steady_ms(), &transaction_config(&cx.shared.config.defaults))
         })
     }
@@ -324,9 +334,9 @@ impl Settlements {
     /// The partition and the first offset of each hanging transaction.
     pub fn hanging(&self, cx: &Context<'_>) -> Vec<String> {
         let all = self.watched.iter();
-        let hanging = all.filter(|(it, _)| self.is_hanging(cx, it.slot, it.producer_id));
+        let hanging = all.filter(|(it, _)| self.is_hanging(cx, it.log_key, it.producer_id));
         let named = hanging.filter_map(|(subject, it)| {
-            let name = it.partition(cx, subject.slot)?.log.dir().display();
+            let name = it.partition(cx, subject.log_key)?.log.dir().display();
             Some(format!("{name} at offset {}", it.case.first_offset))
         });
         named.collect()
@@ -339,9 +349,9 @@ impl Settlements {
     }
 }
 
-fn open_in<'a>(cx: &'a Context<'_>, slot: LogKey) -> impl Iterator<Item = Subject> + use<'a> {
-    let open = led(cx, slot).into_iter().flat_map(|it| it.log.producers().open_transactions());
-    open.map(move |(_, producer_id)| Subject { slot, producer_id })
+fn open_in<'a>(cx: &'a Context<'_>, log_key: LogKey) -> impl Iterator<Item = Subject> + use<'a> {
+    let open = led(cx, log_key).into_iter().flat_map(|it| it.log.producers().open_transactions());
+    open.map(move |(_, producer_id)| Subject { log_key, producer_id })
 }
 
 /// Sends the questions to all coordinators, and returns how many answers `caller` will get.
@@ -357,13 +367,13 @@ fn send(cx: &mut Context<'_>, caller: CoordinatorCaller, questions: &[Question])
     let mut remote = BTreeMap::<i32, Vec<i32>>::new();
     let mut count = 0;
     for &index in topic.partitions.keys() {
-        let of = TopicPartition { topic: topic.id, index };
-        if let Some(broker) = cx.world.remote_leader(of) {
+        let topic_partition = TopicPartition { topic: topic.id, index };
+        if let Some(broker) = cx.world.remote_leader(topic_partition) {
             remote.entry(broker).or_default().push(index);
             continue;
         }
         let request = txn::Inquire { questions: questions.to_vec() };
-        cx.call_coordinator(caller, Ok(of), request.untyped());
+        cx.call_coordinator(caller, Ok(topic_partition), request.untyped());
         count += 1;
     }
     count += remote.len();

@@ -239,7 +239,9 @@ fn apply_notice(cx: &mut Context<'_>, clients: &mut Clients, parts: &mut Parts, 
             parts.coordinators.producer_ids.refilled(cx, block);
             parts.coordinators.resume_initialising(cx);
         }
-        Notice::IsrChangeRefused(of, change) => upkeep::isr_change_refused(cx, of, &change),
+        Notice::IsrChangeRefused(topic_partition, change) => {
+            upkeep::isr_change_refused(cx, topic_partition, &change)
+        }
         Notice::Forwarded(key, envelope, result) => {
             parts.forwarding_ended(cx, key, &envelope, result)
         }

@@ -40,8 +40,8 @@ impl Shutdown {
         for conn in clients.connections() {
             cx.core.pause(conn);
         }
-        for slot in cx.logs.keys().collect::<Vec<_>>() {
-            cx.logs.touch(slot);
+        for log_key in cx.logs.keys().collect::<Vec<_>>() {
+            cx.logs.touch(log_key);
         }
     }
 
@@ -63,9 +63,9 @@ impl Shutdown {
     /// Once nothing is in flight, closes every log, records the result in the shared state, and
     /// stops the shard.
     pub fn try_to_finish(&mut self, cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
-        let busy = |slot: LogKey| {
+        let busy = |log_key: LogKey| {
             let writes = |it: &Hosted| it.waits_to_write.contains(&true) || it.is_being_rescued;
-            cx.logs.get(slot).is_some_and(|it| writes(it) || !it.partition.is_quiet())
+            cx.logs.get(log_key).is_some_and(|it| writes(it) || !it.partition.is_quiet())
         };
         let is_settled =
             DirIndex::all(cx.disk.dirs.len()).all(|dir| parts.lifecycle.is_settled(dir));
@@ -91,8 +91,8 @@ impl Shutdown {
         self.is_done = true;
         let mut closed = parts.lifecycle.unopened_logs(cx);
         for (dir, log_dir) in DirIndex::enumerate(&cx.shared.dirs.open) {
-            let slots: Vec<_> = cx.logs.keys().filter(|it| cx.logs.dir_of(*it) == dir).collect();
-            let logs = slots.into_iter().filter_map(|slot| cx.logs.remove(slot)).collect();
+            let log_keys: Vec<_> = cx.logs.keys().filter(|it| cx.logs.dir_of(*it) == dir).collect();
+            let logs = log_keys.into_iter().filter_map(|log_key| cx.logs.remove(log_key)).collect();
             closed.extend(close_logs(log_dir, logs));
         }
         cx.shared.closed.lock().expect("no shard panics while it holds this").push(closed);

@@ -41,9 +41,9 @@ pub fn snapshot(
                 Place::Opening => logs_opening += 1,
                 Place::Failed => logs_failed += 1,
                 // The log will be reopened soon, and serves no requests until then.
-                Place::Leader(slot) | Place::Follower(slot) if is_failed(cx, *slot) => {
+                Place::Leader(log_key) | Place::Follower(log_key) if is_failed(cx, *log_key) => {
                     logs_failed += 1;
-                    let log = cx.logs.get(*slot).map(|hosted| &hosted.partition.log);
+                    let log = cx.logs.get(*log_key).map(|hosted| &hosted.partition.log);
                     let failure = log.and_then(|log| log.failure());
                     let is_lost = failure.is_some_and(|failure| failure.is_flush());
                     *(if is_lost { &mut logs_lost } else { &mut logs_open }) += 1;
@@ -134,22 +134,24 @@ pub fn answer_about_groups(cx: &mut Context<'_>, parts: &mut Parts, query: Group
         }
         GroupQuery::Shares(keys, to) => parts.coordinators.ask_progress(cx, keys, &to),
         GroupQuery::Ends(partitions, to) => {
-            let ends = partitions.into_iter().filter_map(|of| Some((of, end_offset(cx, of)?)));
+            let ends = partitions.into_iter().filter_map(|topic_partition| {
+                Some((topic_partition, end_offset(cx, topic_partition)?))
+            });
             let _ = to.send(ends.collect());
         }
     }
 }
 
 /// The end of a partition as ListOffsets tells it to a consumer, if this shard leads it.
-fn end_offset(cx: &Context<'_>, of: TopicPartition) -> Option<i64> {
-    let Place::Leader(slot) = cx.world.place(of)? else { return None };
-    let partition = &cx.logs.get(slot)?.partition;
+fn end_offset(cx: &Context<'_>, topic_partition: TopicPartition) -> Option<i64> {
+    let Place::Leader(log_key) = cx.world.place(topic_partition)? else { return None };
+    let partition = &cx.logs.get(log_key)?.partition;
     let is_known = !partition.is_high_watermark_stale();
     is_known.then(|| partition.readable_offset(Isolation::Uncommitted))
 }
 
 fn outdated_leaders(cx: &Context<'_>) -> Vec<String> {
-    let hosted = cx.logs.keys().filter_map(|slot| cx.logs.get(slot));
+    let hosted = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
     let partitions = hosted.filter(|it| !it.deleted).map(|it| &it.partition);
     let outdated = partitions.filter(|it| it.leads_in_outdated_epoch());
     outdated.map(|it| it.log.dir().display().to_string()).collect()
@@ -170,7 +172,7 @@ fn partitions_warning(cx: &Context<'_>) -> Option<String> {
 
 fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
     let is_low = Vec::from_iter(cx.shared.dirs.open.iter().map(|dir| dir.space.figures().is_low()));
-    let hosted = cx.logs.keys().filter_map(|slot| cx.logs.get(slot));
+    let hosted = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
     let sizes = hosted.filter(|it| is_low[it.dir] && !it.deleted).map(|it| ReplicaSize {
         dir: it.dir,
         topic: it.partition.topic.clone(),
@@ -179,8 +181,8 @@ fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
     sizes.collect()
 }
 
-fn is_failed(cx: &Context<'_>, slot: LogKey) -> bool {
-    cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_failed())
+fn is_failed(cx: &Context<'_>, log_key: LogKey) -> bool {
+    cx.logs.get(log_key).is_some_and(|hosted| hosted.partition.log.is_failed())
 }
 
 fn figures(
@@ -237,16 +239,16 @@ fn walk_logs(
 ) -> u64 {
     let mut cached = 0;
     let mut by_topic: HashMap<Uuid, TopicCounters> = cx.counters.apart.clone();
-    for slot in cx.logs.keys() {
-        let Some(hosted) = cx.logs.get(slot) else { continue };
+    for log_key in cx.logs.keys() {
+        let Some(hosted) = cx.logs.get(log_key) else { continue };
         let partition = &hosted.partition;
         cached += partition.log.clean_bytes();
         if hosted.deleted {
             figures.gone.add(&hosted.counts);
             continue;
         }
-        by_topic.entry(hosted.of.topic).or_default().add(&hosted.counts);
-        if partition.log.is_failed() || outages.contains(hosted.of) {
+        by_topic.entry(hosted.topic_partition.topic).or_default().add(&hosted.counts);
+        if partition.log.is_failed() || outages.contains(hosted.topic_partition) {
             figures.partitions_offline += usize::from(!partition.log.is_failed());
             continue;
         }

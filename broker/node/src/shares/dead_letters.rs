@@ -161,7 +161,7 @@ impl Post {
         let Some(parcel) = self.parcels.get_mut(&sender) else { return };
         parcel.offsets = offsets;
         let topic = parcel.mailbox.name.clone();
-        let to = parcel.mailbox.of;
+        let to = parcel.mailbox.topic_partition;
         cx.emit(ShareEvent::WriteDeadLetters(DeadLetters { sender, topic, to, batch }));
     }
 
@@ -178,7 +178,7 @@ impl Post {
             ErrorCode::None => Ok(offsets),
             _ => Err(MailError::Write {
                 topic: mailbox.name.to_string(),
-                index: mailbox.of.index,
+                index: mailbox.topic_partition.index,
                 error,
             }),
         };
@@ -195,7 +195,7 @@ fn originals(
     fetches: &mut Fetches,
     all: &mut Vec<Letter>,
 ) -> Result<Option<Vec<Slice>>, MailError> {
-    let log_start = cx.logs.get(hosted.slot).map_or(0, |it| it.partition.earliest_offset());
+    let log_start = cx.logs.get(hosted.log_key).map_or(0, |it| it.partition.earliest_offset());
     if all[0].offset < log_start {
         all.retain(|letter| letter.offset < log_start);
         return Ok(Some(Vec::new()));

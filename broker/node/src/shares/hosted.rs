@@ -139,7 +139,7 @@ pub struct Hosted {
     pub key: SharePartitionKey,
     pub name: ShareKey,
     /// The partition's log.
-    pub slot: LogKey,
+    pub log_key: LogKey,
     pub leader_epoch: i32,
     /// The group's settings at the last request.
     pub settings: ShareSettings,
@@ -281,7 +281,8 @@ impl Hosted {
 
     /// The offset from which records can be delivered now, if there is one.
     fn next_offset(&mut self, cx: &mut Context<'_>) -> Option<i64> {
-        let end = cx.logs.get(self.slot)?.partition.readable_offset(self.settings.isolation_level);
+        let end =
+            cx.logs.get(self.log_key)?.partition.readable_offset(self.settings.isolation_level);
         let is_reading = matches!(self.disk_read, DiskRead::Open);
         self.call(cx, SharePartition::next_offset)?.filter(|next| *next < end && !is_reading)
     }
@@ -306,7 +307,7 @@ impl Hosted {
         budget: &mut FetchBudget,
         portion: &mut Portion,
     ) -> bool {
-        let log_start = cx.logs.get(self.slot).map_or(0, |it| it.partition.earliest_offset());
+        let log_start = cx.logs.get(self.log_key).map_or(0, |it| it.partition.earliest_offset());
         self.run(cx, tally, |machine, _| machine.skip_to(log_start));
         let mut previous = None;
         for reads in 0..READS_MAX {
@@ -397,7 +398,7 @@ impl Hosted {
         let isolation = self.settings.isolation_level;
         let waiter = (may_wait && !matches!(self.disk_read, DiskRead::Open)).then_some(self.key);
         let fetched =
-            fetches.read_for_share(cx, waiter, self.of(), self.slot, from, bytes_max, isolation);
+            fetches.read_for_share(cx, waiter, self.of(), self.log_key, from, bytes_max, isolation);
         if fetched.is_none() && waiter.is_some() {
             self.disk_read = DiskRead::Open;
         }
@@ -407,7 +408,7 @@ impl Hosted {
     /// The first `count` dead letters that can be written now. Returns `None` if the state machine
     /// or the log is not ready.
     pub fn letters(&mut self, cx: &mut Context<'_>, count: usize) -> Option<Vec<Letter>> {
-        let log_end = cx.logs.get(self.slot)?.partition.log.end_offset();
+        let log_end = cx.logs.get(self.log_key)?.partition.log.end_offset();
         self.call(cx, |machine, settings| machine.letters(settings, count, log_end))
     }
 
@@ -425,7 +426,7 @@ impl Hosted {
 
     /// Adds delivered bytes to the metrics.
     fn count(&self, cx: &mut Context<'_>, fetched: &Fetched, bytes: u64) {
-        cx.topic_counts(Place::Leader(self.slot), self.name.topic).bytes_out += bytes;
+        cx.topic_counts(Place::Leader(self.log_key), self.name.topic).bytes_out += bytes;
         cx.counters.traffic.bytes_out += bytes;
         if fetched.tiered == Tiered::Bucket {
             cx.counters.tier_reads.served_bytes += bytes;

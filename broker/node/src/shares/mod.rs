@@ -95,8 +95,8 @@ impl Shares {
         match message {
             ShareMessage::Changes(session, changes) => {
                 let settings = self.settings_of(cx.world, &session.group);
-                for (of, change) in changes {
-                    self.partitions.change(cx, from, &session, settings, of, change);
+                for (topic_partition, change) in changes {
+                    self.partitions.change(cx, from, &session, settings, topic_partition, change);
                 }
             }
             ShareMessage::Visit(visit) => {

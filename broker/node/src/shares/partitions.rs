@@ -63,14 +63,14 @@ pub struct SharePartitions {
 }
 
 /// The log of a partition that this shard leads.
-fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<LogKey, ErrorCode> {
-    match cx.world.place(of) {
-        Some(Place::Leader(slot)) if cx.logs.get(slot).is_some_and(|it| !it.deleted) => {
-            let partition = &cx.logs.get(slot).expect("it was just found").partition;
+fn log_key_of(cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
+    match cx.world.place(topic_partition) {
+        Some(Place::Leader(log_key)) if cx.logs.get(log_key).is_some_and(|it| !it.deleted) => {
+            let partition = &cx.logs.get(log_key).expect("it was just found").partition;
             if partition.log.is_failed() {
                 Err(ErrorCode::KafkaStorageError)
             } else {
-                partition.check_epoch(-1).map(|()| slot)
+                partition.check_epoch(-1).map(|()| log_key)
             }
         }
         Some(Place::Failed) => Err(ErrorCode::KafkaStorageError),
@@ -95,8 +95,8 @@ fn for_client(code: ErrorCode) -> ErrorCode {
 }
 
 impl SharePartitions {
-    fn find(&self, slot: LogKey, group: &str) -> Option<SharePartitionKey> {
-        self.by_log.get(&slot)?.get(group).copied()
+    fn find(&self, log_key: LogKey, group: &str) -> Option<SharePartitionKey> {
+        self.by_log.get(&log_key)?.get(group).copied()
     }
 
     /// The share partition of a session's group. One that is not in memory begins to load.
@@ -105,10 +105,10 @@ impl SharePartitions {
         cx: &mut Context<'_>,
         Session { group, client, .. }: &Session,
         settings: ShareSettings,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
     ) -> Result<SharePartitionKey, ErrorCode> {
-        let slot = slot_of(cx, of)?;
-        if let Some(key) = self.find(slot, group) {
+        let log_key = log_key_of(cx, topic_partition)?;
+        if let Some(key) = self.find(log_key, group) {
             return Ok(key);
         }
         let mut memory = self.holders.holding(cx, client);
@@ -119,9 +119,13 @@ impl SharePartitions {
         let key = next_key(&mut self.all);
         let mut hosted = Hosted {
             key,
-            name: ShareKey { group: Arc::clone(group), topic: of.topic, partition: of.index },
-            slot,
-            leader_epoch: cx.logs.get(slot).map_or(-1, |it| it.partition.leader_epoch),
+            name: ShareKey {
+                group: Arc::clone(group),
+                topic: topic_partition.topic,
+                partition: topic_partition.index,
+            },
+            log_key,
+            leader_epoch: cx.logs.get(log_key).map_or(-1, |it| it.partition.leader_epoch),
             settings,
             stage: Stage::Loading,
             queue: VecDeque::new(),
@@ -136,17 +140,17 @@ impl SharePartitions {
             memory,
         };
         hosted.load(cx);
-        self.by_log.entry(slot).or_default().insert(Arc::clone(group), key);
+        self.by_log.entry(log_key).or_default().insert(Arc::clone(group), key);
         Ok(self.all.insert(hosted))
     }
 
     /// Drops a share partition. Its unconfirmed acknowledgements fail with `refusal`.
     fn remove(&mut self, cx: &mut Context<'_>, key: SharePartitionKey, refusal: Refusal) {
         let Some(hosted) = self.all.remove(key) else { return };
-        if let Some(groups) = self.by_log.get_mut(&hosted.slot) {
+        if let Some(groups) = self.by_log.get_mut(&hosted.log_key) {
             groups.remove(&hosted.name.group);
             if groups.is_empty() {
-                self.by_log.remove(&hosted.slot);
+                self.by_log.remove(&hosted.log_key);
             }
         }
         for (_, entry_id) in &hosted.unconfirmed {
@@ -225,11 +229,11 @@ impl SharePartitions {
         from: ShardId,
         session: &Session,
         settings: ShareSettings,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         change: Change,
     ) {
-        let found = slot_of(cx, of).and_then(|slot| {
-            self.find(slot, &session.group).ok_or(ErrorCode::UnknownTopicOrPartition)
+        let found = log_key_of(cx, topic_partition).and_then(|log_key| {
+            self.find(log_key, &session.group).ok_or(ErrorCode::UnknownTopicOrPartition)
         });
         let (key, hosted) = match (found, &change) {
             (Ok(key), _) => (key, self.all.get_mut(key).expect("the index is current")),
@@ -284,7 +288,7 @@ impl SharePartitions {
                 continue;
             }
             let entry_id = EntryId { shard: from, request: *request, entry: portion.entry };
-            match self.find_or_load(cx, session, settings, portion.of) {
+            match self.find_or_load(cx, session, settings, portion.topic_partition) {
                 Ok(key) => {
                     let hosted = self.all.get_mut(key).expect("it was just found");
                     hosted.settings = settings;
@@ -443,16 +447,16 @@ impl SharePartitions {
         }
     }
 
-    /// The log in `slot` may have more to read.
-    pub fn log_changed(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        for key in self.by_log.get(&slot).into_iter().flat_map(BTreeMap::values) {
+    /// The log `log_key` may have more to read.
+    pub fn log_changed(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        for key in self.by_log.get(&log_key).into_iter().flat_map(BTreeMap::values) {
             self.all.get_mut(*key).expect("the index is current").wake_first(cx);
         }
     }
 
-    /// This broker no longer leads the log in `slot`.
-    pub fn resigned(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        for key in self.by_log.remove(&slot).unwrap_or_default().into_values() {
+    /// This broker no longer leads the log `log_key`.
+    pub fn resigned(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        for key in self.by_log.remove(&log_key).unwrap_or_default().into_values() {
             self.remove(cx, key, NOT_LEADER);
         }
     }
@@ -543,11 +547,11 @@ impl SharePartitions {
 
 /// Begins the search for the offset that `share.auto.offset.reset` chooses.
 fn seek(cx: &mut Context<'_>, offsets: &mut OffsetLookups, hosted: &mut Hosted, state_epoch: i32) {
-    let end = cx.logs.get(hosted.slot).map_or(0, |it| it.partition.high_watermark());
+    let end = cx.logs.get(hosted.log_key).map_or(0, |it| it.partition.high_watermark());
     hosted.stage = Stage::Seeking { state_epoch, end };
     let lookup = OffsetLookup {
         entry: 0,
-        of: hosted.of(),
+        topic_partition: hosted.of(),
         leader_epoch: hosted.leader_epoch,
         timestamp: match hosted.settings.auto_offset_reset {
             OffsetReset::Earliest => EARLIEST,
@@ -558,7 +562,7 @@ fn seek(cx: &mut Context<'_>, offsets: &mut OffsetLookups, hosted: &mut Hosted, 
         is_for_any_replica: false,
         timeout: None,
     };
-    offsets.find_for_share(cx, hosted.key, lookup, hosted.slot);
+    offsets.find_for_share(cx, hosted.key, lookup, hosted.log_key);
 }
 
 fn log_failure(cx: &mut Context<'_>, hosted: &Hosted, StateError { code, message }: &StateError) {

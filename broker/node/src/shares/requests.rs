@@ -380,18 +380,21 @@ impl Plan<'_> {
         let fetched = if budget.is_some() { &self.updated.all[..] } else { &[] };
         let has_acknowledgements = parsed.named.values().any(|it| it.as_ref() != Ok(&Vec::new()));
         let mut all: BTreeMap<_, Option<Result<Vec<Acknowledgement>, Refusal>>> =
-            fetched.iter().map(|of| (*of, None)).collect();
-        all.extend(parsed.named.into_iter().map(|(of, named)| (of, Some(named))));
+            fetched.iter().map(|topic_partition| (*topic_partition, None)).collect();
+        all.extend(
+            parsed.named.into_iter().map(|(topic_partition, named)| (topic_partition, Some(named))),
+        );
         let guard = cx.world.policy().guard(request);
         let mut changes = ByShard::default();
         let mut to_visit = VecDeque::new();
-        for (entry, (of, named)) in (0..).zip(all) {
-            let shard = share_fetch::shard_of(cx.world, &guard, of);
+        for (entry, (topic_partition, named)) in (0..).zip(all) {
+            let shard = share_fetch::shard_of(cx.world, &guard, topic_partition);
             let error = ErrorCode::None;
             let slices = Vec::new();
             let acquired = Vec::new();
-            let mut result = ShareResult { of, error, refusal: None, slices, acquired };
-            let is_added = self.updated.added.binary_search(&of).is_ok();
+            let mut result =
+                ShareResult { topic_partition, error, refusal: None, slices, acquired };
+            let is_added = self.updated.added.binary_search(&topic_partition).is_ok();
             let is_listed = is_added || (named.is_some() && has_acknowledgements);
             match (named.unwrap_or(Ok(Vec::new())), shard) {
                 (Err(refusal), _) => result.refusal = Some(refusal),
@@ -402,14 +405,14 @@ impl Plan<'_> {
                 (Ok(acknowledgements), Ok(shard)) => {
                     pending.open_acknowledgements += 1;
                     let change = Change::Acknowledge { request: self.key, entry, acknowledgements };
-                    changes.push(shard, (of, change));
+                    changes.push(shard, (topic_partition, change));
                 }
             }
             if let (Ok(shard), true) = (shard, is_added) {
-                changes.push(shard, (of, Change::Join));
+                changes.push(shard, (topic_partition, Change::Join));
             }
             match shard {
-                _ if fetched.binary_search(&of).is_err() => {}
+                _ if fetched.binary_search(&topic_partition).is_err() => {}
                 Ok(_) => to_visit.push_back(entry),
                 Err(code) => result.error = code,
             }
@@ -468,7 +471,7 @@ impl Fetch {
         self.to_visit.retain(|&entry| {
             let Entry { result, shard: owner, sent_to, queue, .. } = &entries[entry as usize];
             if *owner == shard && (queue.is_none() || seen.insert(entry)) {
-                let of = result.of;
+                let topic_partition = result.topic_partition;
                 let sent_to = *sent_to;
                 let queue = *queue;
                 let error = ErrorCode::None;
@@ -476,7 +479,7 @@ impl Fetch {
                 let acquired = Vec::new();
                 portions.push(Portion {
                     entry,
-                    of,
+                    topic_partition,
                     is_first: entry == self.first,
                     sent_to,
                     error,
@@ -515,10 +518,12 @@ fn leave_queues(
 /// Closes a session, and releases its member's records.
 fn close(cx: &mut Context<'_>, session: &Arc<Session>) {
     let mut changes = ByShard::default();
-    for of in cx.shared.share_sessions.close(session) {
-        match cx.world.place(of) {
-            Some(Place::OtherShard(shard)) => changes.push(shard, (of, Change::Release)),
-            Some(_) => changes.push(cx.world.shard, (of, Change::Release)),
+    for topic_partition in cx.shared.share_sessions.close(session) {
+        match cx.world.place(topic_partition) {
+            Some(Place::OtherShard(shard)) => {
+                changes.push(shard, (topic_partition, Change::Release))
+            }
+            Some(_) => changes.push(cx.world.shard, (topic_partition, Change::Release)),
             None => {}
         }
     }

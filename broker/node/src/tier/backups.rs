@@ -26,7 +26,7 @@ use crate::message::{BackupJob, Completion};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Metadata,
-    /// The offsets of the coordinator with this slot and incarnation.
+    /// The offsets of the coordinator with this key and incarnation.
     Offsets(Incarnation),
 }
 
@@ -51,8 +51,8 @@ impl Backups {
         let mut before = std::mem::take(&mut self.writers);
         let metadata = (cx.world.shard == ShardId::FIRST)
             .then(|| (Subject::Metadata, backup::METADATA_KEY.into()));
-        let offsets = coordinators.serving_groups().map(|(incarnation, of)| {
-            (Subject::Offsets(incarnation), backup::offsets_key(of.index))
+        let offsets = coordinators.serving_groups().map(|(incarnation, topic_partition)| {
+            (Subject::Offsets(incarnation), backup::offsets_key(topic_partition.index))
         });
         for (subject, key) in metadata.into_iter().chain(offsets) {
             let writer = before.remove(&subject).unwrap_or_else(|| Writer::new(key, now_ms));
@@ -191,7 +191,7 @@ fn head_of(
     if !coordinators.is_running(incarnation) {
         return None;
     }
-    let partition = &cx.logs.get(incarnation.slot)?.partition;
+    let partition = &cx.logs.get(incarnation.log_key)?.partition;
     let stamp =
         Stamp { generation, epoch: partition.leader_epoch, offset: partition.log.end_offset() };
     Some(Head::of_offsets(&image.cluster_id, partition.topic.id, stamp, wall_ms))

@@ -110,31 +110,34 @@ fn ended(cx: &mut Context<'_>, download: Box<Download>, result: Downloaded) {
         }
     }
     if cx.downloads.ended(cx.core.steady_ms(), &download, result) {
-        wake(cx, download.id.of);
+        wake(cx, download.id.topic_partition);
     }
 }
 
 /// Once a second, frees what the cache no longer needs, and lets readers repeat failed downloads.
 pub fn tick(cx: &mut Context<'_>) {
-    for of in cx.downloads.expire(cx.core.steady_ms()) {
-        wake(cx, of);
+    for topic_partition in cx.downloads.expire(cx.core.steady_ms()) {
+        wake(cx, topic_partition);
     }
     let world = &*cx.world;
     let logs = &*cx.logs;
-    cx.downloads.forget_damage_below(|of| match world.place(of) {
-        Some(Place::Leader(slot) | Place::Follower(slot)) => {
-            logs.get(slot).map_or(i64::MAX, |hosted| hosted.partition.earliest_offset())
+    cx.downloads.forget_damage_below(|topic_partition| match world.place(topic_partition) {
+        Some(Place::Leader(log_key) | Place::Follower(log_key)) => {
+            logs.get(log_key).map_or(i64::MAX, |hosted| hosted.partition.earliest_offset())
         }
         _ => i64::MAX,
     });
 }
 
 /// Wakes the fetches, the searches and the streams of a partition.
-fn wake(cx: &mut Context<'_>, of: TopicPartition) {
-    let Some(Place::Leader(slot) | Place::Follower(slot)) = cx.world.place(of) else { return };
-    let Some(hosted) = cx.logs.get_mut(slot) else { return };
+fn wake(cx: &mut Context<'_>, topic_partition: TopicPartition) {
+    let Some(Place::Leader(log_key) | Place::Follower(log_key)) = cx.world.place(topic_partition)
+    else {
+        return;
+    };
+    let Some(hosted) = cx.logs.get_mut(log_key) else { return };
     let mut advanced = Advanced::default();
     hosted.partition.wake_bucket_readers(&mut advanced);
-    cx.emit(Event::Advanced(slot, advanced));
-    cx.logs.touch(slot);
+    cx.emit(Event::Advanced(log_key, advanced));
+    cx.logs.touch(log_key);
 }

@@ -42,19 +42,26 @@ pub enum Step {
     Offset(Option<i64>),
 }
 
-/// Runs `read` on the cache, for the replica in `slot`.
+/// Runs `read` on the cache, for the replica `log_key`.
 fn with_source<T>(
     cx: &mut Context<'_>,
-    slot: LogKey,
+    log_key: LogKey,
     read: impl FnOnce(&mut Cache<Slice>, &Source<'_>) -> Result<T, Miss>,
 ) -> Result<T, Blocked> {
-    let hosted = cx.logs.get_mut(slot).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
-    let of = hosted.of;
+    let hosted =
+        cx.logs.get_mut(log_key).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
+    let topic_partition = hosted.topic_partition;
     let local_start = hosted.partition.log.local_start_offset();
     let tier = hosted.partition.tier.as_deref_mut().ok_or(Blocked::Unavailable)?;
     let keys = tier.keys();
     let now_ms = cx.core.steady_ms();
-    let source = tier.manifest().map(|manifest| Source { of, keys, manifest, local_start, now_ms });
+    let source = tier.manifest().map(|manifest| Source {
+        topic_partition,
+        keys,
+        manifest,
+        local_start,
+        now_ms,
+    });
     let result = source.ok_or(Miss::Outdated).and_then(|source| read(cx.downloads, &source));
     result.map_err(|miss| match miss {
         Miss::Loading => Blocked::Loading,
@@ -67,19 +74,19 @@ fn with_source<T>(
     })
 }
 
-/// Reads batches at these `offsets` of the replica in `slot`, if the first of them is only in the
+/// Reads batches at these `offsets` of the replica `log_key`, if the first of them is only in the
 /// bucket. The limits are those of [`Log::read`](ringlog_storage::Log::read).
 ///
 /// # Errors
 /// The first batch is not in the cache.
 pub fn read(
     cx: &mut Context<'_>,
-    slot: LogKey,
+    log_key: LogKey,
     offsets: Range<i64>,
     bytes_max: usize,
     min_one: bool,
 ) -> Result<Read, Blocked> {
-    let partition = cx.logs.get(slot).map(|hosted| &hosted.partition);
+    let partition = cx.logs.get(log_key).map(|hosted| &hosted.partition);
     let Some(partition) = partition.filter(|it| it.is_only_in_bucket(offsets.start)) else {
         return Ok(Read::Local(offsets.start));
     };
@@ -90,7 +97,8 @@ pub fn read(
         return Ok(Read::Records(Vec::new(), Vec::new()));
     }
     let local_start = partition.log.local_start_offset();
-    let records = with_source(cx, slot, |cache, it| cache.read(it, offsets, bytes_max, min_one))?;
+    let records =
+        with_source(cx, log_key, |cache, it| cache.read(it, offsets, bytes_max, min_one))?;
     if records.bytes == 0 && records.next_offset >= local_start {
         // Compaction had removed all records from there to the local segments.
         return Ok(Read::Local(local_start));
@@ -104,8 +112,13 @@ pub fn read(
 ///
 /// # Errors
 /// Something is not in the cache.
-pub fn search(cx: &mut Context<'_>, slot: LogKey, target: i64, from: i64) -> Result<Step, Blocked> {
-    let hosted = cx.logs.get(slot).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
+pub fn search(
+    cx: &mut Context<'_>,
+    log_key: LogKey,
+    target: i64,
+    from: i64,
+) -> Result<Step, Blocked> {
+    let hosted = cx.logs.get(log_key).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
     let partition = &hosted.partition;
     let log = &hosted.partition.log;
     let from = from.max(partition.earliest_offset());
@@ -118,18 +131,18 @@ pub fn search(cx: &mut Context<'_>, slot: LogKey, target: i64, from: i64) -> Res
             let local = log.max_timestamp(log.local_start_offset(), partition.high_watermark());
             let local = local.unwrap_or(-1);
             if is_remote {
-                with_source(cx, slot, |cache, it| cache.max_timestamp(it, from, local))?
+                with_source(cx, log_key, |cache, it| cache.max_timestamp(it, from, local))?
             } else {
                 local
             }
         }
-        _ => return upload_offset(cx, slot, target == LATEST_TIERED).map(Step::Offset),
+        _ => return upload_offset(cx, log_key, target == LATEST_TIERED).map(Step::Offset),
     };
     if target < 0 {
         return Ok(Step::Offset(None));
     }
     let batch = if is_remote {
-        with_source(cx, slot, |cache, it| cache.batch_for_timestamp(it, target, from))?
+        with_source(cx, log_key, |cache, it| cache.batch_for_timestamp(it, target, from))?
     } else {
         None
     };
@@ -137,8 +150,12 @@ pub fn search(cx: &mut Context<'_>, slot: LogKey, target: i64, from: i64) -> Res
 }
 
 /// The last offset that was uploaded, or else the first offset that waits for its upload.
-fn upload_offset(cx: &Context<'_>, slot: LogKey, wants_last: bool) -> Result<Option<i64>, Blocked> {
-    let partition = cx.logs.get(slot).map(|hosted| &hosted.partition);
+fn upload_offset(
+    cx: &Context<'_>,
+    log_key: LogKey,
+    wants_last: bool,
+) -> Result<Option<i64>, Blocked> {
+    let partition = cx.logs.get(log_key).map(|hosted| &hosted.partition);
     let Some((partition, tier)) = partition.and_then(|it| Some((it, it.tier.as_deref()?))) else {
         return Ok(None);
     };

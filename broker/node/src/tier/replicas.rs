@@ -71,8 +71,8 @@ pub struct TieredReplicas {
 
 /// The replicas whose work with the bucket keeps failing, each with the cause and its directory.
 pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Problem, &'a Path)> {
-    cx.logs.keys().filter_map(|slot| {
-        let partition = &cx.logs.get(slot).filter(|hosted| !hosted.deleted)?.partition;
+    cx.logs.keys().filter_map(|log_key| {
+        let partition = &cx.logs.get(log_key).filter(|hosted| !hosted.deleted)?.partition;
         let (problem, since_ms) = partition.tier.as_ref()?.problem()?;
         let has_lasted = cx.core.steady_ms().saturating_sub(since_ms) >= STALLED_AFTER_MS;
         has_lasted.then(|| (problem, partition.log.dir()))
@@ -82,14 +82,14 @@ pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Probl
 /// The keys that readers have found missing or damaged, and the prefixes that the leaders'
 /// listings have lacked.
 pub fn damaged_objects(cx: &Context<'_>) -> Vec<String> {
-    let hosted = cx.logs.keys().filter_map(|slot| cx.logs.get(slot).filter(|it| !it.deleted));
+    let hosted = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key).filter(|it| !it.deleted));
     let tiers = hosted.filter_map(|hosted| hosted.partition.tier.as_ref());
     let missing = tiers.flat_map(|tier| tier.missing()).cloned();
     cx.downloads.damaged().map(String::from).chain(missing).collect()
 }
 
-fn tier_in<'a>(cx: &'a mut Context<'_>, slot: LogKey) -> Option<&'a mut Tier> {
-    cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted)?.partition.tier.as_deref_mut()
+fn tier_in<'a>(cx: &'a mut Context<'_>, log_key: LogKey) -> Option<&'a mut Tier> {
+    cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted)?.partition.tier.as_deref_mut()
 }
 
 /// Returns `None` until the broker knows that the bucket belongs to its cluster.
@@ -112,17 +112,18 @@ impl TieredReplicas {
             return;
         }
         if self.due.is_empty() {
-            let is_tiered =
-                |slot: &LogKey| cx.logs.get(*slot).is_some_and(|it| it.partition.tier.is_some());
+            let is_tiered = |log_key: &LogKey| {
+                cx.logs.get(*log_key).is_some_and(|it| it.partition.tier.is_some())
+            };
             self.due = cx.logs.keys().filter(is_tiered).collect();
         }
         let now_ms = cx.core.steady_ms();
         self.follow_check_of_owner(cx);
-        self.best_effort.retain(|&slot, since_ms| {
-            let is_waiting = tier_in(cx, slot)
+        self.best_effort.retain(|&log_key, since_ms| {
+            let is_waiting = tier_in(cx, log_key)
                 .is_some_and(|tier| *tier.reconciliation() == Reconciliation::BestEffort);
             if is_waiting && now_ms - self.last_answer_ms.max(*since_ms) >= BEST_EFFORT_MS_MAX {
-                finish_reconciliation(cx, slot);
+                finish_reconciliation(cx, log_key);
             }
             is_waiting
         });
@@ -161,15 +162,15 @@ impl TieredReplicas {
     }
 
     /// A replica has got a role in the metadata. Clients may be waiting for its claim.
-    pub fn role_applied(&mut self, cx: &mut Context<'_>, slot: LogKey) {
+    pub fn role_applied(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let now_ms = cx.core.steady_ms();
-        let Some(tier) = tier_in(cx, slot).filter(|tier| tier.is_new()) else { return };
+        let Some(tier) = tier_in(cx, log_key).filter(|tier| tier.is_new()) else { return };
         match tier.reconciliation() {
-            Reconciliation::Done => return self.due.push_back(slot),
-            Reconciliation::BestEffort => _ = self.best_effort.entry(slot).or_insert(now_ms),
+            Reconciliation::Done => return self.due.push_back(log_key),
+            Reconciliation::BestEffort => _ = self.best_effort.entry(log_key).or_insert(now_ms),
             Reconciliation::Required | Reconciliation::Finishing(_) => {}
         }
-        self.due.push_front(slot);
+        self.due.push_front(log_key);
     }
 
     /// Whether [`TieredReplicas::step`] has replicas to poll.
@@ -182,9 +183,9 @@ impl TieredReplicas {
         if self.has_work() {
             let Some(mut context) = tier_context(cx) else { return self.due.clear() };
             for _ in 0..POLLS_PER_TURN {
-                let Some(slot) = self.due.pop_front() else { break };
+                let Some(log_key) = self.due.pop_front() else { break };
                 context.random = context.random.wrapping_add(1);
-                self.run(cx, &context, slot, None);
+                self.run(cx, &context, log_key, None);
                 if self.requests >= REQUESTS_MAX {
                     break;
                 }
@@ -199,13 +200,13 @@ impl TieredReplicas {
         &mut self,
         cx: &mut Context<'_>,
         context: &TierContext,
-        slot: LogKey,
+        log_key: LogKey,
         answer: Option<(Ticket, Answer)>,
     ) {
-        let Some(tier) = tier_in(cx, slot) else { return };
+        let Some(tier) = tier_in(cx, log_key) else { return };
         let was_uploading = tier.is_uploading();
         let was_whole = tier.missing().is_empty();
-        let Some(partition) = cx.logs.get_mut(slot).map(|it| &mut it.partition) else { return };
+        let Some(partition) = cx.logs.get_mut(log_key).map(|it| &mut it.partition) else { return };
         let marks = |log: &ringlog_storage::Log<_>| {
             (log.log_start_offset(), log.local_start_offset(), log.segments_count())
         };
@@ -214,19 +215,19 @@ impl TieredReplicas {
         let mut advanced = Advanced::default();
         let requests = partition.run_tier(context, answer, &mut advanced);
         if has_answer || marks(&partition.log) != before {
-            cx.emit(Event::Advanced(slot, advanced));
-            cx.logs.touch(slot);
+            cx.emit(Event::Advanced(log_key, advanced));
+            cx.logs.touch(log_key);
         }
         for (ticket, request) in requests {
-            self.send(cx, slot, ticket, request, 0);
+            self.send(cx, log_key, ticket, request, 0);
         }
-        let Some(tier) = tier_in(cx, slot) else { return };
-        if tier.is_uploading() && !was_uploading && !self.uploading.contains(&slot) {
-            self.uploading.push_back(slot);
+        let Some(tier) = tier_in(cx, log_key) else { return };
+        if tier.is_uploading() && !was_uploading && !self.uploading.contains(&log_key) {
+            self.uploading.push_back(log_key);
         }
         let newly_missing = tier.missing().first().filter(|_| was_whole).cloned();
         if matches!(tier.reconciliation(), Reconciliation::Finishing(_)) {
-            finish_reconciliation(cx, slot);
+            finish_reconciliation(cx, log_key);
         }
         if let Some(object) = newly_missing
             && cx.log_limiter.allow()
@@ -241,7 +242,7 @@ impl TieredReplicas {
     fn send(
         &mut self,
         cx: &mut Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         ticket: Ticket,
         request: Request,
         part_bytes: usize,
@@ -249,10 +250,10 @@ impl TieredReplicas {
         match self.queue_for(ticket) {
             None => self.requests += 1,
             Some(queue) if queue.in_flight < BACKGROUND_REQUESTS_MAX => queue.in_flight += 1,
-            Some(queue) => return queue.waiting.push_back((slot, ticket, request)),
+            Some(queue) => return queue.waiting.push_back((log_key, ticket, request)),
         }
         cx.ask_bucket(request, move |answer| {
-            Completion::Tier(slot, TierJob::Answered { ticket, part_bytes, answer })
+            Completion::Tier(log_key, TierJob::Answered { ticket, part_bytes, answer })
         });
     }
 
@@ -272,8 +273,8 @@ impl TieredReplicas {
         queue.in_flight -= 1;
         // A broker that has lost the bucket to a restore never gets it back.
         let may_send = cx.shared.tier.generation().is_some() && !cx.world.stopping;
-        if may_send && let Some((slot, ticket, request)) = queue.waiting.pop_front() {
-            self.send(cx, slot, ticket, request, 0);
+        if may_send && let Some((log_key, ticket, request)) = queue.waiting.pop_front() {
+            self.send(cx, log_key, ticket, request, 0);
         }
     }
 
@@ -287,9 +288,9 @@ impl TieredReplicas {
         let (part_bytes, parts_max) = cx.shared.config.upload_parts();
         let mut at = 0;
         while self.parts < parts_max
-            && let Some(&slot) = self.uploading.get(at)
+            && let Some(&log_key) = self.uploading.get(at)
         {
-            let Some(tier) = tier_in(cx, slot).filter(|tier| tier.is_uploading()) else {
+            let Some(tier) = tier_in(cx, log_key).filter(|tier| tier.is_uploading()) else {
                 self.uploading.remove(at);
                 continue;
             };
@@ -303,26 +304,27 @@ impl TieredReplicas {
             if rate.is_some_and(|rate| throttle.is_exceeded(now_ms, rate)) {
                 return;
             }
-            let Some((ticket, mut upload)) = tier_in(cx, slot).and_then(Tier::take_upload) else {
+            let Some((ticket, mut upload)) = tier_in(cx, log_key).and_then(Tier::take_upload)
+            else {
                 continue;
             };
             // The throttle forgives a debt after a few seconds, so a low rate needs small parts.
             let part_bytes = rate.map_or(part_bytes, |it| part_bytes.min(it.max(4096) as usize));
-            let mut disk = cx.log_dir(slot).blocking();
+            let mut disk = cx.log_dir(log_key).blocking();
             self.parts += 1;
-            cx.run_background(cx.logs.dir_of(slot), part_bytes as u64, move || {
+            cx.run_background(cx.logs.dir_of(log_key), part_bytes as u64, move || {
                 let piece = upload.step(&mut disk, part_bytes);
-                Completion::Tier(slot, TierJob::Read { ticket, upload, piece })
+                Completion::Tier(log_key, TierJob::Read { ticket, upload, piece })
             });
         }
     }
 
-    /// A request or a read of the replica in `slot` has ended. The replica may be gone.
-    pub fn job_done(&mut self, cx: &mut Context<'_>, slot: LogKey, job: TierJob) {
+    /// A request or a read of the replica `log_key` has ended. The replica may be gone.
+    pub fn job_done(&mut self, cx: &mut Context<'_>, log_key: LogKey, job: TierJob) {
         match &job {
             TierJob::Answered { ticket, part_bytes, answer } => {
                 self.end_request(cx, *ticket);
-                if self.best_effort.contains_key(&slot)
+                if self.best_effort.contains_key(&log_key)
                     && !matches!(answer, Err(BucketError::Failed(_)))
                 {
                     self.last_answer_ms = cx.core.steady_ms();
@@ -342,7 +344,7 @@ impl TieredReplicas {
         let Some(context) = tier_context(cx).filter(|_| !cx.world.stopping) else { return };
         let (ticket, upload, piece) = match job {
             TierJob::Answered { ticket, answer, .. } => {
-                return self.run(cx, &context, slot, Some((ticket, answer)));
+                return self.run(cx, &context, log_key, Some((ticket, answer)));
             }
             TierJob::Read { ticket, upload, piece } => (ticket, upload, piece),
         };
@@ -351,29 +353,29 @@ impl TieredReplicas {
             cx.shared.tier.upload_throttle.record(context.now_ms, part_bytes, rate);
         }
         let needs_repair = match &piece {
-            Err(UploadError::Gap(gap)) => must_fill(cx, slot, gap.clone()),
+            Err(UploadError::Gap(gap)) => must_fill(cx, log_key, gap.clone()),
             other => matches!(other, Err(UploadError::Damaged(_))),
         };
         if needs_repair {
-            cx.emit(Event::Verify(slot));
+            cx.emit(Event::Verify(log_key));
         }
-        let Some(tier) = tier_in(cx, slot) else { return };
+        let Some(tier) = tier_in(cx, log_key) else { return };
         for request in tier.stepped(&context, ticket, upload, piece) {
             self.parts += usize::from(part_bytes > 0);
-            self.send(cx, slot, ticket, request, part_bytes);
+            self.send(cx, log_key, ticket, request, part_bytes);
         }
     }
 }
 
-/// Lets the leader in `slot` serve. If it lacks the memory for its markers, the next poll tries
+/// Lets the leader in `log_key` serve. If it lacks the memory for its markers, the next poll tries
 /// again.
-fn finish_reconciliation(cx: &mut Context<'_>, slot: LogKey) {
+fn finish_reconciliation(cx: &mut Context<'_>, log_key: LogKey) {
     cx.make_room_for_records(0);
     let now_ms = cx.core.wall_ms();
-    let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    let Some(hosted) = cx.logs.get_mut(log_key) else { return };
     if hosted.partition.finish_reconciliation(now_ms, &mut PoolMemory(cx.core.pool())).is_ok() {
-        let of = hosted.of;
-        cx.emit(Event::Reconciled(of));
+        let topic_partition = hosted.topic_partition;
+        cx.emit(Event::Reconciled(topic_partition));
     }
-    cx.logs.touch(slot);
+    cx.logs.touch(log_key);
 }

@@ -79,13 +79,13 @@ impl Homes {
     }
 
     /// Where a replica is, unless it has no directory.
-    pub fn get(&self, of: TopicPartition) -> Option<Home> {
-        self.homes.get(&of).copied()
+    pub fn get(&self, topic_partition: TopicPartition) -> Option<Home> {
+        self.homes.get(&topic_partition).copied()
     }
 
     /// All replicas that have a directory.
     pub fn all(&self) -> impl Iterator<Item = (TopicPartition, Home)> {
-        self.homes.iter().map(|(of, home)| (*of, *home))
+        self.homes.iter().map(|(topic_partition, home)| (*topic_partition, *home))
     }
 
     /// The number of logs in a directory.
@@ -94,10 +94,10 @@ impl Homes {
     }
 
     /// Records a replica that has no entry.
-    pub fn insert(&mut self, of: TopicPartition, dir: DirIndex, shard: ShardId) {
+    pub fn insert(&mut self, topic_partition: TopicPartition, dir: DirIndex, shard: ShardId) {
         self.counts[dir][shard] += 1;
         let home = Home { dir, shard, wanted: dir, future: None, closed: Extent::default() };
-        let earlier = self.homes.insert(of, home);
+        let earlier = self.homes.insert(topic_partition, home);
         assert!(earlier.is_none(), "a replica has one home");
     }
 
@@ -106,24 +106,24 @@ impl Homes {
     /// replica's shard uses least, so that every shard uses every disk.
     pub fn choose(
         &mut self,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         topic: &str,
         shard: ShardId,
         candidates: &[DirIndex],
     ) -> Option<DirIndex> {
-        let name = (topic.to_string(), of.index);
+        let name = (topic.to_string(), topic_partition.index);
         let preferred = self.preferred.get(&name).copied();
         let rank =
             |&dir: &DirIndex| (preferred != Some(dir), self.count(dir), self.counts[dir][shard]);
         let dir = candidates.iter().copied().min_by_key(rank)?;
         self.preferred.remove(&name);
-        self.insert(of, dir, shard);
+        self.insert(topic_partition, dir, shard);
         Some(dir)
     }
 
     /// Forgets a replica that has left this broker, and returns where it was.
-    pub fn remove(&mut self, of: TopicPartition) -> Option<Home> {
-        let home = self.homes.remove(&of)?;
+    pub fn remove(&mut self, topic_partition: TopicPartition) -> Option<Home> {
+        let home = self.homes.remove(&topic_partition)?;
         self.counts[home.dir][home.shard] -= 1;
         Some(home)
     }
@@ -137,33 +137,33 @@ impl Homes {
     }
 
     /// Asks for a replica to be in `dir`. Naming its present directory cancels a move.
-    pub fn request(&mut self, of: TopicPartition, dir: DirIndex) {
-        if let Some(home) = self.homes.get_mut(&of) {
+    pub fn request(&mut self, topic_partition: TopicPartition, dir: DirIndex) {
+        if let Some(home) = self.homes.get_mut(&topic_partition) {
             home.wanted = dir;
             self.requests += 1;
         }
     }
 
     /// Records what a log has that is being closed.
-    pub fn set_closed(&mut self, of: TopicPartition, extent: Extent) {
-        if let Some(home) = self.homes.get_mut(&of) {
+    pub fn set_closed(&mut self, topic_partition: TopicPartition, extent: Extent) {
+        if let Some(home) = self.homes.get_mut(&topic_partition) {
             home.closed = extent;
         }
     }
 
     /// Records the state of a replica's copy.
-    pub fn set_future(&mut self, of: TopicPartition, future: Option<Future>) {
-        if let Some(home) = self.homes.get_mut(&of) {
+    pub fn set_future(&mut self, topic_partition: TopicPartition, future: Option<Future>) {
+        if let Some(home) = self.homes.get_mut(&topic_partition) {
             home.future = future;
         }
     }
 
     /// A replica's copy in `dir` has become its log.
-    pub fn moved(&mut self, of: TopicPartition, dir: DirIndex) {
-        if let Some(Home { shard, wanted, closed, .. }) = self.remove(of) {
-            self.insert(of, dir, shard);
-            self.set_closed(of, closed);
-            self.request(of, wanted);
+    pub fn moved(&mut self, topic_partition: TopicPartition, dir: DirIndex) {
+        if let Some(Home { shard, wanted, closed, .. }) = self.remove(topic_partition) {
+            self.insert(topic_partition, dir, shard);
+            self.set_closed(topic_partition, closed);
+            self.request(topic_partition, wanted);
         }
     }
 }

@@ -39,20 +39,24 @@ struct Refused {
 pub struct EarlyProducers(HashMap<(TopicPartition, i64), Refused>);
 
 impl EarlyProducers {
-    /// Notes that the log of partition `of` refused the batch with this header.
-    pub fn refused(&mut self, of: TopicPartition, header: &BatchHeader, now_ms: i64) {
+    /// Notes that the log of partition `topic_partition` refused the batch with this header.
+    pub fn refused(&mut self, topic_partition: TopicPartition, header: &BatchHeader, now_ms: i64) {
         if header.producer_id >= 0 {
             let epoch = header.producer_epoch;
             let sequence = header.base_sequence;
-            self.remember(of, header.producer_id, Refused { epoch, sequence, at_ms: now_ms });
+            self.remember(
+                topic_partition,
+                header.producer_id,
+                Refused { epoch, sequence, at_ms: now_ms },
+            );
         }
     }
 
-    /// The log of `of` has failed. Its batches from `high_watermark` on are answered with an error,
-    /// and may be gone when it is reopened.
+    /// The log of `topic_partition` has failed. Its batches from `high_watermark` on are answered
+    /// with an error, and may be gone when it is reopened.
     pub fn log_failed(
         &mut self,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         producers: &ProducerTable,
         high_watermark: i64,
         now_ms: i64,
@@ -62,13 +66,13 @@ impl EarlyProducers {
             if let Some(batch) = batches.find(|batch| batch.last_offset >= high_watermark) {
                 let epoch = producer.epoch;
                 let sequence = batch.first_sequence();
-                self.remember(of, id, Refused { epoch, sequence, at_ms: now_ms });
+                self.remember(topic_partition, id, Refused { epoch, sequence, at_ms: now_ms });
             }
         }
     }
 
-    fn remember(&mut self, of: TopicPartition, producer_id: i64, refused: Refused) {
-        let key = (of, producer_id);
+    fn remember(&mut self, topic_partition: TopicPartition, producer_id: i64, refused: Refused) {
+        let key = (topic_partition, producer_id);
         let is_first = match self.0.get(&key) {
             Some(known) => known.epoch != refused.epoch || refused.sequence < known.sequence,
             None => self.0.len() < PRODUCERS_MAX,
@@ -80,15 +84,15 @@ impl EarlyProducers {
 
     /// Whether a batch must wait because an earlier batch of its producer was refused and has not
     /// been retried yet.
-    pub fn must_wait(&mut self, of: TopicPartition, header: &BatchHeader) -> bool {
+    pub fn must_wait(&mut self, topic_partition: TopicPartition, header: &BatchHeader) -> bool {
         if self.0.is_empty() || header.producer_id < 0 {
             return false;
         }
-        let Some(known) = self.0.get(&(of, header.producer_id)) else { return false };
+        let Some(known) = self.0.get(&(topic_partition, header.producer_id)) else { return false };
         let must_wait =
             known.epoch == header.producer_epoch && header.base_sequence > known.sequence;
         if !must_wait {
-            self.0.remove(&(of, header.producer_id));
+            self.0.remove(&(topic_partition, header.producer_id));
         }
         must_wait
     }

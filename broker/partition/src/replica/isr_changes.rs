@@ -25,8 +25,8 @@ pub struct IsrChanges {
 
 impl IsrChanges {
     /// Adds a proposal.
-    pub fn propose(&mut self, of: TopicPartition, change: IsrChange) {
-        self.undecided.insert(of, (change, false));
+    pub fn propose(&mut self, topic_partition: TopicPartition, change: IsrChange) {
+        self.undecided.insert(topic_partition, (change, false));
     }
 
     /// Whether there is nothing to send.
@@ -41,8 +41,8 @@ impl IsrChanges {
         broker_id: i32,
         broker_epoch: i64,
     ) -> AlterPartitionRequest {
-        let proposals =
-            self.undecided.iter_mut().take(PARTITIONS_MAX).map(|(of, (change, sent))| {
+        let proposals = self.undecided.iter_mut().take(PARTITIONS_MAX).map(
+            |(topic_partition, (change, sent))| {
                 *sent = true;
                 let isr = [(broker_id, broker_epoch)].into_iter().chain(change.followers.clone());
                 let isr =
@@ -50,7 +50,7 @@ impl IsrChanges {
                 // A Ringlog leader needs no recovery after an unclean election, so the default
                 // leader recovery state is always correct.
                 let mut proposal = PartitionProposal {
-                    partition_index: of.index,
+                    partition_index: topic_partition.index,
                     leader_epoch: change.leader_epoch,
                     partition_epoch: change.partition_epoch,
                     ..PartitionProposal::default()
@@ -59,8 +59,9 @@ impl IsrChanges {
                     ..3 => proposal.new_isr = isr.map(|member| member.broker_id).collect(),
                     _ => proposal.new_isr_with_epochs = isr.collect(),
                 }
-                (*of, proposal)
-            });
+                (*topic_partition, proposal)
+            },
+        );
         let topics =
             by_topic(proposals, |topic_id, partitions| TopicProposal { topic_id, partitions });
         AlterPartitionRequest { broker_id, broker_epoch, topics }
@@ -75,15 +76,18 @@ impl IsrChanges {
         let mut refused = Vec::new();
         for topic in &response.topics {
             for result in &topic.partitions {
-                let of = TopicPartition { topic: topic.topic_id, index: result.partition_index };
-                let Some((change, true)) = self.undecided.get(&of) else { continue };
+                let topic_partition =
+                    TopicPartition { topic: topic.topic_id, index: result.partition_index };
+                let Some((change, true)) = self.undecided.get(&topic_partition) else { continue };
                 match result.error_code {
-                    IneligibleReplica | OperationNotAttempted => refused.push((of, change.clone())),
+                    IneligibleReplica | OperationNotAttempted => {
+                        refused.push((topic_partition, change.clone()))
+                    }
                     None | NewLeaderElected | FencedLeaderEpoch | InvalidUpdateVersion => {}
                     InvalidRequest | UnknownTopicId | UnknownTopicOrPartition => {}
                     _ => continue,
                 }
-                self.undecided.remove(&of);
+                self.undecided.remove(&topic_partition);
             }
         }
         refused

@@ -150,57 +150,66 @@ impl<M: Memory> ClosedLogs<M> {
     }
 
     /// What the checkpoints say about a closed log's files.
-    pub fn hint(&self, of: TopicPartition) -> Option<RecoveryHint> {
-        self.logs.get(&of).map(|log| log.hint)
+    pub fn hint(&self, topic_partition: TopicPartition) -> Option<RecoveryHint> {
+        self.logs.get(&topic_partition).map(|log| log.hint)
     }
 
     /// Whether this is a new replica, which has no files yet.
-    pub fn is_new(&self, of: TopicPartition) -> bool {
-        self.logs.get(&of).is_some_and(|log| log.is_new)
+    pub fn is_new(&self, topic_partition: TopicPartition) -> bool {
+        self.logs.get(&topic_partition).is_some_and(|log| log.is_new)
     }
 
     /// Whether a log stays closed because its topic is tiered.
-    pub fn is_withheld(&self, of: TopicPartition) -> bool {
-        self.logs.get(&of).is_some_and(|log| log.state == State::Withheld)
+    pub fn is_withheld(&self, topic_partition: TopicPartition) -> bool {
+        self.logs.get(&topic_partition).is_some_and(|log| log.state == State::Withheld)
     }
 
     /// The state of the leader whose failed log this is.
-    pub fn leader(&self, of: TopicPartition) -> Option<&Leader> {
-        self.logs.get(&of)?.leader.as_ref()
+    pub fn leader(&self, topic_partition: TopicPartition) -> Option<&Leader> {
+        self.logs.get(&topic_partition)?.leader.as_ref()
     }
 
-    fn queue_attempt(&mut self, of: TopicPartition, log: ClosedLog<M>) {
-        self.logs.insert(of, ClosedLog { state: State::Opening, is_reported: false, ..log });
-        self.queue.push_back(of);
+    fn queue_attempt(&mut self, topic_partition: TopicPartition, log: ClosedLog<M>) {
+        self.logs.insert(
+            topic_partition,
+            ClosedLog { state: State::Opening, is_reported: false, ..log },
+        );
+        self.queue.push_back(topic_partition);
     }
 
     /// Queues the log of a new replica.
-    pub fn create(&mut self, of: TopicPartition) {
+    pub fn create(&mut self, topic_partition: TopicPartition) {
         self.changing += 1;
         let log = ClosedLog::new(State::Opening, RecoveryHint::default());
-        self.queue_attempt(of, ClosedLog { is_new: true, ..log });
+        self.queue_attempt(topic_partition, ClosedLog { is_new: true, ..log });
     }
 
     /// Queues a failed log, which [may be reopened](Partition::may_reopen).
-    pub fn reopen(&mut self, of: TopicPartition, partition: Partition<M>) {
-        self.queue_attempt(of, ClosedLog::of(partition).0);
+    pub fn reopen(&mut self, topic_partition: TopicPartition, partition: Partition<M>) {
+        self.queue_attempt(topic_partition, ClosedLog::of(partition).0);
     }
 
     /// Takes a log for the last step of its move. The caller must save the checkpoints of the
     /// directory that gets it, and then call [`ClosedLogs::checkpoints_saved`].
-    pub fn switch(&mut self, of: TopicPartition, partition: Partition<M>) {
+    pub fn switch(&mut self, topic_partition: TopicPartition, partition: Partition<M>) {
         let (closed, log) = ClosedLog::of(partition);
-        self.logs
-            .insert(of, ClosedLog { prepared: Some(Attempt::Switch(Box::new(log))), ..closed });
+        self.logs.insert(
+            topic_partition,
+            ClosedLog { prepared: Some(Attempt::Switch(Box::new(log))), ..closed },
+        );
     }
 
     /// Queues a log that an [`Attempt::Switch`] has closed. If it has moved, `target` has the logs
     /// of its new directory.
-    pub fn switched(&mut self, of: TopicPartition, target: Option<&mut ClosedLogs<M>>) {
-        if let Some(mut log) = self.logs.remove(&of) {
+    pub fn switched(
+        &mut self,
+        topic_partition: TopicPartition,
+        target: Option<&mut ClosedLogs<M>>,
+    ) {
+        if let Some(mut log) = self.logs.remove(&topic_partition) {
             log.hint.clean = true;
             log.was_switched = true;
-            target.unwrap_or(self).queue_attempt(of, log);
+            target.unwrap_or(self).queue_attempt(topic_partition, log);
         }
     }
 
@@ -209,7 +218,7 @@ impl<M: Memory> ClosedLogs<M> {
     /// mark records as flushed that were written later and never flushed.
     pub fn truncate(
         &mut self,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         log: Log<M>,
         truncation: Truncation,
         checkpoints: &mut PartitionEnd,
@@ -222,16 +231,24 @@ impl<M: Memory> ClosedLogs<M> {
         let promised_offset = if keeps_committed { offset.min(log.durable_offset()) } else { 0 };
         let closed = ClosedLog::new(State::Opening, checkpoints.lower_to(offset));
         let prepared = Some(Attempt::Truncate(Box::new((log, truncation))));
-        self.logs.insert(of, ClosedLog { promised_offset, prepared, ..closed });
+        self.logs.insert(topic_partition, ClosedLog { promised_offset, prepared, ..closed });
     }
 
     /// Queues an attempt whose checkpoints are saved. If they could not be saved, a log that was to
     /// be truncated is only reopened, and its leader asks for the truncation again. A log that was
     /// to be moved still has to be closed.
-    pub fn checkpoints_saved(&mut self, now_ms: i64, of: TopicPartition, is_saved: bool) {
-        let Some(log) = self.logs.get_mut(&of).filter(|it| it.prepared.is_some()) else { return };
+    pub fn checkpoints_saved(
+        &mut self,
+        now_ms: i64,
+        topic_partition: TopicPartition,
+        is_saved: bool,
+    ) {
+        let Some(log) = self.logs.get_mut(&topic_partition).filter(|it| it.prepared.is_some())
+        else {
+            return;
+        };
         if is_saved || matches!(log.prepared, Some(Attempt::Switch(_))) {
-            self.queue.push_back(of);
+            self.queue.push_back(topic_partition);
         } else {
             log.prepared = None;
             log.state = State::Failed { retry_ms: Some(now_ms + REOPEN_AFTER_MS) };
@@ -245,9 +262,9 @@ impl<M: Memory> ClosedLogs<M> {
     }
 
     /// Begins the attempt of a log from [`ClosedLogs::next_queued`].
-    pub fn begin_attempt(&mut self, of: TopicPartition) -> Option<Attempt<M>> {
-        let log = self.logs.get_mut(&of)?;
-        let is_alone = self.attempts.insert(of, None).is_none();
+    pub fn begin_attempt(&mut self, topic_partition: TopicPartition) -> Option<Attempt<M>> {
+        let log = self.logs.get_mut(&topic_partition)?;
+        let is_alone = self.attempts.insert(topic_partition, None).is_none();
         assert!(is_alone, "only one attempt works on a log at a time");
         let open = Attempt::Open { hint: log.hint, promised_offset: log.promised_offset };
         Some(log.prepared.take().unwrap_or(open))
@@ -255,13 +272,18 @@ impl<M: Memory> ClosedLogs<M> {
 
     /// Ends an attempt. If the log was deleted meanwhile, returns its topic: the caller must remove
     /// its directory now.
-    pub fn end_attempt(&mut self, of: TopicPartition) -> Option<Arc<TopicName>> {
-        self.attempts.remove(&of).flatten()
+    pub fn end_attempt(&mut self, topic_partition: TopicPartition) -> Option<Arc<TopicName>> {
+        self.attempts.remove(&topic_partition).flatten()
     }
 
     /// Notes that a log could not be opened. `hint` describes its files if it is not known yet.
-    pub fn fail(&mut self, of: TopicPartition, hint: RecoveryHint, retry_ms: Option<i64>) {
-        let log = self.logs.entry(of).or_insert(ClosedLog::new(State::Opening, hint));
+    pub fn fail(
+        &mut self,
+        topic_partition: TopicPartition,
+        hint: RecoveryHint,
+        retry_ms: Option<i64>,
+    ) {
+        let log = self.logs.entry(topic_partition).or_insert(ClosedLog::new(State::Opening, hint));
         log.state = State::Failed { retry_ms };
         // The attempt may have changed the files.
         log.hint.clean &= !std::mem::take(&mut log.was_switched);
@@ -270,50 +292,58 @@ impl<M: Memory> ClosedLogs<M> {
 
     /// Forgets a log, because it is in service or no longer belongs here. Returns the state of the
     /// leader whose log it was.
-    pub fn forget(&mut self, of: TopicPartition) -> Option<Leader> {
-        let log = self.logs.remove(&of)?;
+    pub fn forget(&mut self, topic_partition: TopicPartition) -> Option<Leader> {
+        let log = self.logs.remove(&topic_partition)?;
         self.changing -= usize::from(log.is_new);
         log.leader
     }
 
     /// Forgets the log of a replica that a reassignment has taken from this node.
-    pub fn forget_replica(&mut self, of: TopicPartition) {
-        self.forget(of);
-        self.queue.retain(|other| *other != of);
+    pub fn forget_replica(&mut self, topic_partition: TopicPartition) {
+        self.forget(topic_partition);
+        self.queue.retain(|other| *other != topic_partition);
     }
 
     /// Queues the failed logs whose time has come, and forgets those whose partition is gone.
     pub fn retry(&mut self, now_ms: i64, exists: impl Fn(TopicPartition) -> bool) {
-        self.logs.retain(|of, log| log.state == State::Opening || exists(*of));
-        for (of, log) in &mut self.logs {
+        self.logs
+            .retain(|topic_partition, log| log.state == State::Opening || exists(*topic_partition));
+        for (topic_partition, log) in &mut self.logs {
             if matches!(log.state, State::Failed { retry_ms: Some(at_ms) } if at_ms <= now_ms) {
                 log.state = State::Opening;
                 log.is_reported = false;
-                self.queue.push_back(*of);
+                self.queue.push_back(*topic_partition);
             }
         }
     }
 
     /// Keeps a log closed until [`ClosedLogs::release`]. `hint` describes its files.
-    pub fn withhold(&mut self, of: TopicPartition, hint: RecoveryHint) {
-        self.forget(of);
-        self.logs.insert(of, ClosedLog::new(State::Withheld, hint));
+    pub fn withhold(&mut self, topic_partition: TopicPartition, hint: RecoveryHint) {
+        self.forget(topic_partition);
+        self.logs.insert(topic_partition, ClosedLog::new(State::Withheld, hint));
     }
 
     /// Queues a withheld log. Returns false if it is not withheld.
-    pub fn release(&mut self, of: TopicPartition) -> bool {
-        let is_withheld = self.is_withheld(of);
-        if let Some(log) = is_withheld.then(|| self.logs.remove(&of)).flatten() {
-            self.queue_attempt(of, log);
+    pub fn release(&mut self, topic_partition: TopicPartition) -> bool {
+        let is_withheld = self.is_withheld(topic_partition);
+        if let Some(log) = is_withheld.then(|| self.logs.remove(&topic_partition)).flatten() {
+            self.queue_attempt(topic_partition, log);
         }
         is_withheld
     }
 
     /// Notes that a log is to be removed or closed, which [`ClosedLogs::end_removal`] ends. Returns
     /// false if an attempt works on it; [`ClosedLogs::end_attempt`] then returns `topic`.
-    pub fn begin_removal(&mut self, of: TopicPartition, topic: &Arc<TopicName>) -> bool {
+    pub fn begin_removal(
+        &mut self,
+        topic_partition: TopicPartition,
+        topic: &Arc<TopicName>,
+    ) -> bool {
         self.changing += 1;
-        self.attempts.get_mut(&of).map(|deleted| *deleted = Some(Arc::clone(topic))).is_none()
+        self.attempts
+            .get_mut(&topic_partition)
+            .map(|deleted| *deleted = Some(Arc::clone(topic)))
+            .is_none()
     }
 
     /// A deleted log's name is free.
@@ -323,9 +353,9 @@ impl<M: Memory> ClosedLogs<M> {
 
     /// Like [`ClosedLogs::end_removal`], for a withheld log that was closed. If that was not clean,
     /// the log is recovered when it is opened again.
-    pub fn end_closing(&mut self, of: TopicPartition, is_clean: bool) {
+    pub fn end_closing(&mut self, topic_partition: TopicPartition, is_clean: bool) {
         self.end_removal();
-        if let Some(log) = self.logs.get_mut(&of) {
+        if let Some(log) = self.logs.get_mut(&topic_partition) {
             log.hint.clean = is_clean;
         }
     }
@@ -334,8 +364,8 @@ impl<M: Memory> ClosedLogs<M> {
     /// Each is returned once.
     pub fn take_unreported(&mut self) -> Vec<(TopicPartition, RecoveryHint)> {
         let closed = self.logs.iter_mut().filter(|(_, log)| log.state != State::Opening);
-        let take = |(of, log): (&TopicPartition, &mut ClosedLog<M>)| {
-            (!std::mem::replace(&mut log.is_reported, true)).then_some((*of, log.hint))
+        let take = |(topic_partition, log): (&TopicPartition, &mut ClosedLog<M>)| {
+            (!std::mem::replace(&mut log.is_reported, true)).then_some((*topic_partition, log.hint))
         };
         closed.filter_map(take).collect()
     }

@@ -44,7 +44,7 @@ struct Unconfirmed {
 struct Stream {
     id: StreamId,
     /// The key of the log that the stream reads. A reopened log has another key.
-    slot: LogKey,
+    log_key: LogKey,
     leader_epoch: i32,
     /// The offset of the next push.
     next: i64,
@@ -192,11 +192,11 @@ impl Pusher {
         broker: Option<&BrokerImage>,
     ) -> Option<Push> {
         let Entry { stream: id, action } = entry;
-        let of = TopicPartition::from(id);
-        let known = self.streams.get(&(of, link)).filter(|stream| stream.id == id);
+        let topic_partition = TopicPartition::from(id);
+        let known = self.streams.get(&(topic_partition, link)).filter(|stream| stream.id == id);
         let position = match (action, known) {
             (Action::Start { leader_epoch, offset, last_epoch, log_start, .. }, _) => {
-                self.end(of, link);
+                self.end(topic_partition, link);
                 FetchPosition { leader_epoch, offset, last_epoch, log_start }
             }
             // The logs agreed at the start, and the follower has only got this log's batches since.
@@ -204,36 +204,36 @@ impl Pusher {
                 FetchPosition { leader_epoch, offset, last_epoch: -1, log_start }
             }
             (Action::Stop, Some(_)) => {
-                self.end(of, link);
+                self.end(topic_partition, link);
                 return None;
             }
             _ => return None,
         };
-        let (slot, partition) = match replica {
+        let (log_key, partition) = match replica {
             Ok(replica) => replica,
             Err(code) => {
-                self.end(of, link);
+                self.end(topic_partition, link);
                 return Some(refusal::<M>(id, code, None));
             }
         };
         let Terms { node_id: replica_id, broker_epoch, .. } = self.links[&link].terms;
         let fetch = FollowerFetch { replica_id, broker_epoch, broker, position };
-        let noted = match self.streams.get(&(of, link)) {
-            Some(stream) if stream.slot != slot => Err(ErrorCode::KafkaStorageError),
+        let noted = match self.streams.get(&(topic_partition, link)) {
+            Some(stream) if stream.log_key != log_key => Err(ErrorCode::KafkaStorageError),
             Some(stream) if position.offset > stream.next => Err(ErrorCode::InvalidRequest),
             _ => partition.follower_fetched(now_ms, &fetch),
         };
         match (noted, action) {
             (Ok(None), Action::Start { is_single, .. }) => {
                 let is_in_sync = partition.is_in_sync(replica_id);
-                self.start(link, id, slot, position, is_in_sync, is_single);
+                self.start(link, id, log_key, position, is_in_sync, is_single);
             }
-            (Ok(None), _) => self.confirm(of, link, position.offset),
+            (Ok(None), _) => self.confirm(topic_partition, link, position.offset),
             (Ok(Some((epoch, end_offset))), _) => {
                 return Some(Push::Diverged { stream: id, epoch, end_offset });
             }
             (Err(code), _) => {
-                self.end(of, link);
+                self.end(topic_partition, link);
                 return Some(refusal(id, code, Some(partition)));
             }
         }
@@ -244,14 +244,14 @@ impl Pusher {
         &mut self,
         link: LinkId,
         id: StreamId,
-        slot: LogKey,
+        log_key: LogKey,
         position: FetchPosition,
         is_in_sync: bool,
         is_single: bool,
     ) {
         let stream = Stream {
             id,
-            slot,
+            log_key,
             leader_epoch: position.leader_epoch,
             next: position.offset,
             unconfirmed: VecDeque::new(),
@@ -267,9 +267,9 @@ impl Pusher {
         self.wake(id.into(), link);
     }
 
-    fn confirm(&mut self, of: TopicPartition, link_id: LinkId, offset: i64) {
+    fn confirm(&mut self, topic_partition: TopicPartition, link_id: LinkId, offset: i64) {
         let (Some(stream), Some(link)) =
-            (self.streams.get_mut(&(of, link_id)), self.links.get_mut(&link_id))
+            (self.streams.get_mut(&(topic_partition, link_id)), self.links.get_mut(&link_id))
         else {
             return;
         };
@@ -278,13 +278,13 @@ impl Pusher {
             link.release(stream, oldest);
         }
         self.ready.insert(link_id);
-        self.wake(of, link_id);
+        self.wake(topic_partition, link_id);
     }
 
     /// Removes a stream, and returns its bytes to the windows.
-    fn end(&mut self, of: TopicPartition, link_id: LinkId) {
+    fn end(&mut self, topic_partition: TopicPartition, link_id: LinkId) {
         let (Some(mut stream), Some(link)) =
-            (self.streams.remove(&(of, link_id)), self.links.get_mut(&link_id))
+            (self.streams.remove(&(topic_partition, link_id)), self.links.get_mut(&link_id))
         else {
             return;
         };
@@ -295,23 +295,26 @@ impl Pusher {
     }
 
     /// Gives a stream another turn.
-    pub fn wake(&mut self, of: TopicPartition, link_id: LinkId) {
-        if let Some(stream) = self.streams.get_mut(&(of, link_id))
+    pub fn wake(&mut self, topic_partition: TopicPartition, link_id: LinkId) {
+        if let Some(stream) = self.streams.get_mut(&(topic_partition, link_id))
             && let Some(link) = self.links.get_mut(&link_id)
             && stream.state == State::Idle
         {
-            link.windows[usize::from(stream.is_in_sync)].waiting.insert(of);
+            link.windows[usize::from(stream.is_in_sync)].waiting.insert(topic_partition);
             self.ready.insert(link_id);
         }
     }
 
     /// Gives the streams of a partition a turn, because its log or its metadata may have changed.
-    pub fn partition_changed(&mut self, of: TopicPartition) {
+    pub fn partition_changed(&mut self, topic_partition: TopicPartition) {
         let mut from = LinkId::default();
-        while let Some((&(_, link), _)) =
-            self.streams.range((of, from)..).next().filter(|((other, _), _)| *other == of)
+        while let Some((&(_, link), _)) = self
+            .streams
+            .range((topic_partition, from)..)
+            .next()
+            .filter(|((other, _), _)| *other == topic_partition)
         {
-            self.wake(of, link);
+            self.wake(topic_partition, link);
             from = LinkId { conn: link.conn + 1, ..link };
         }
     }
@@ -320,10 +323,10 @@ impl Pusher {
     /// travels with the next records, which saves the follower a wake-up for every write.
     pub fn send_quiet_news(&mut self, link_id: LinkId) {
         let Some(link) = self.links.get_mut(&link_id) else { return };
-        for of in std::mem::take(&mut link.quiet_news) {
-            if let Some(stream) = self.streams.get_mut(&(of, link_id)) {
+        for topic_partition in std::mem::take(&mut link.quiet_news) {
+            if let Some(stream) = self.streams.get_mut(&(topic_partition, link_id)) {
                 stream.must_tell = true;
-                self.wake(of, link_id);
+                self.wake(topic_partition, link_id);
             }
         }
     }
@@ -339,15 +342,15 @@ impl Pusher {
             let link = self.links.get_mut(&link_id).expect("a closed link is not ready");
             let bytes_max = link.terms.window_bytes;
             let next = link.windows.iter_mut().rev().find_map(|it| it.next_turn(bytes_max));
-            let Some(of) = next else {
+            let Some(topic_partition) = next else {
                 self.ready.remove(&link_id);
                 continue;
             };
             // The stream may have ended since it began to wait.
-            if let Some(stream) = self.streams.get(&(of, link_id))
+            if let Some(stream) = self.streams.get(&(topic_partition, link_id))
                 && stream.state == State::Idle
             {
-                return Some((link_id, stream.id, stream.slot, link.terms.node_id));
+                return Some((link_id, stream.id, stream.log_key, link.terms.node_id));
             }
         }
         None
@@ -362,9 +365,9 @@ impl Pusher {
         partition: Option<&Partition<M>>,
         is_urgent: bool,
     ) -> Step {
-        let of = TopicPartition::from(id);
+        let topic_partition = TopicPartition::from(id);
         let (Some(stream), Some(link)) =
-            (self.streams.get_mut(&(of, link_id)), self.links.get_mut(&link_id))
+            (self.streams.get_mut(&(topic_partition, link_id)), self.links.get_mut(&link_id))
         else {
             return Step::Wait;
         };
@@ -375,14 +378,14 @@ impl Pusher {
         let partition = match checked {
             Ok(partition) => partition,
             Err(code) => {
-                self.end(of, link_id);
+                self.end(topic_partition, link_id);
                 return Step::Send(refusal(id, code, partition));
             }
         };
         stream.is_in_sync = partition.is_in_sync(follower);
         let has_new_high_watermark = stream.sent_high_watermark != partition.high_watermark();
         if has_new_high_watermark || !stream.is_in_sync {
-            link.quiet_news.insert(of);
+            link.quiet_news.insert(topic_partition);
         }
         let from = stream.next;
         let upto = partition.pushable_offset();
@@ -412,23 +415,23 @@ impl Pusher {
         partition: Option<&mut Partition<M>>,
         read: Result<Option<Run>, ErrorCode>,
     ) -> Option<Push> {
-        let of = TopicPartition::from(id);
+        let topic_partition = TopicPartition::from(id);
         let is_reading = |it: &&mut Stream| it.id == id && it.state == State::Reading;
-        let stream = self.streams.get_mut(&(of, link_id)).filter(is_reading)?;
+        let stream = self.streams.get_mut(&(topic_partition, link_id)).filter(is_reading)?;
         let link = self.links.get_mut(&link_id)?;
         let reserved = stream.unconfirmed.pop_back().expect("a read reserves its bytes");
         link.release(stream, reserved);
         stream.state = State::Idle;
         self.ready.insert(link_id);
         let Some(partition) = partition else {
-            self.end(of, link_id);
+            self.end(topic_partition, link_id);
             return Some(refusal::<M>(id, ErrorCode::NotLeaderOrFollower, None));
         };
         let checked = partition.check_stream(stream.leader_epoch, link.terms.node_id, stream.next);
         let records @ Run { end_offset: end, bytes, .. } = match checked.and(read) {
             Ok(read) => read?,
             Err(code) => {
-                self.end(of, link_id);
+                self.end(topic_partition, link_id);
                 return Some(refusal(id, code, Some(partition)));
             }
         };
@@ -439,7 +442,7 @@ impl Pusher {
         if stream.is_single {
             stream.state = State::Over;
         } else if end < partition.pushable_offset() {
-            self.wake(of, link_id);
+            self.wake(topic_partition, link_id);
         }
         Some(header)
     }

@@ -60,9 +60,14 @@ impl Receiver {
 
     /// Starts a stream at a durable `position`, in place of the partition's earlier stream. If it
     /// `is_single`, it ends after its first records.
-    pub fn start(&mut self, of: TopicPartition, position: FetchPosition, is_single: bool) {
+    pub fn start(
+        &mut self,
+        topic_partition: TopicPartition,
+        position: FetchPosition,
+        is_single: bool,
+    ) {
         self.last_serial = self.last_serial.wrapping_add(1);
-        let id = of.stream(self.last_serial);
+        let id = topic_partition.stream(self.last_serial);
         let FetchPosition { leader_epoch, offset, last_epoch, log_start } = position;
         let action = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
         self.entries.push(Entry { stream: id, action });
@@ -75,14 +80,14 @@ impl Receiver {
             is_single,
             is_over: false,
         };
-        self.streams.insert(of, stream);
-        self.writing.remove(&of);
+        self.streams.insert(topic_partition, stream);
+        self.writing.remove(&topic_partition);
     }
 
     /// Ends a partition's stream, if it has one.
-    pub fn stop(&mut self, of: TopicPartition) {
-        self.writing.remove(&of);
-        if let Some(stream) = self.streams.remove(&of) {
+    pub fn stop(&mut self, topic_partition: TopicPartition) {
+        self.writing.remove(&topic_partition);
+        if let Some(stream) = self.streams.remove(&topic_partition) {
             self.entries.push(Entry { stream: stream.id, action: Action::Stop });
         }
     }
@@ -99,37 +104,40 @@ impl Receiver {
     pub fn appended(
         &mut self,
         now: Instant,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         position: FetchPosition,
         is_throttled: bool,
     ) {
-        let Some(stream) = self.streams.get_mut(&of) else { return };
+        let Some(stream) = self.streams.get_mut(&topic_partition) else { return };
         stream.position = position;
         stream.is_over = stream.is_single || is_throttled;
-        self.writing.entry(of).or_insert(now);
+        self.writing.entry(topic_partition).or_insert(now);
     }
 
     /// Notes that the leader asks for a confirmation, even if nothing has changed.
-    pub fn confirm_again(&mut self, of: TopicPartition) {
-        if let Some(stream) = self.streams.get_mut(&of) {
+    pub fn confirm_again(&mut self, topic_partition: TopicPartition) {
+        if let Some(stream) = self.streams.get_mut(&topic_partition) {
             stream.wants_confirmation = true;
-            self.changed.insert(of);
+            self.changed.insert(topic_partition);
         }
     }
 
     /// Notes that a partition's durable offset or log start offset may have moved.
-    pub fn log_changed(&mut self, of: TopicPartition) {
-        self.changed.insert(of);
+    pub fn log_changed(&mut self, topic_partition: TopicPartition) {
+        self.changed.insert(topic_partition);
     }
 
     /// Stops the streams whose writes have made no progress for [`WRITE_WAIT_MAX`], so that the
     /// other streams get their part of the window. Call it with each keepalive.
     pub fn stop_stalled(&mut self, now: Instant) {
-        for (of, _) in self.writing.extract_if(.., |_, since| *since + WRITE_WAIT_MAX <= now) {
-            let stream = self.streams.get_mut(&of).expect("only open streams are writing");
+        for (topic_partition, _) in
+            self.writing.extract_if(.., |_, since| *since + WRITE_WAIT_MAX <= now)
+        {
+            let stream =
+                self.streams.get_mut(&topic_partition).expect("only open streams are writing");
             stream.is_over = true;
             self.entries.push(Entry { stream: stream.id, action: Action::Stop });
-            self.changed.insert(of);
+            self.changed.insert(topic_partition);
         }
     }
 
@@ -149,18 +157,18 @@ impl Receiver {
         schedule: &mut Schedule,
         offsets: impl Fn(TopicPartition, FetchPosition) -> Option<(i64, i64)>,
     ) {
-        for of in std::mem::take(&mut self.changed) {
-            let Some(stream) = self.streams.get_mut(&of) else { continue };
-            let found = offsets(of, stream.position);
+        for topic_partition in std::mem::take(&mut self.changed) {
+            let Some(stream) = self.streams.get_mut(&topic_partition) else { continue };
+            let found = offsets(topic_partition, stream.position);
             // The durable offset goes back when a topic gets a stronger durability.
             if let Some((offset, log_start)) = found.filter(|it| it.0 >= stream.confirmed.offset)
                 && (stream.wants_confirmation
                     || stream.confirmed != Confirmed { offset, log_start })
             {
                 if offset >= stream.position.offset {
-                    self.writing.remove(&of);
+                    self.writing.remove(&topic_partition);
                 } else if offset > stream.confirmed.offset {
-                    self.writing.entry(of).and_modify(|since| *since = now);
+                    self.writing.entry(topic_partition).and_modify(|since| *since = now);
                 }
                 stream.confirmed = Confirmed { offset, log_start };
                 stream.wants_confirmation = false;
@@ -170,8 +178,8 @@ impl Receiver {
             if found.is_none()
                 || (stream.is_over && stream.confirmed.offset >= stream.position.offset)
             {
-                self.stop(of);
-                schedule.revisit(of);
+                self.stop(topic_partition);
+                schedule.revisit(topic_partition);
             }
         }
     }

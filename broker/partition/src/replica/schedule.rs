@@ -27,15 +27,15 @@ pub struct Schedule {
 
 impl Schedule {
     /// Adds a partition that follows this leader in a new epoch, or with a reopened log.
-    pub fn add(&mut self, of: TopicPartition) {
-        self.delayed.remove(&of);
-        self.failures.remove(&of);
-        self.due.insert(of);
+    pub fn add(&mut self, topic_partition: TopicPartition) {
+        self.delayed.remove(&topic_partition);
+        self.failures.remove(&topic_partition);
+        self.due.insert(topic_partition);
     }
 
     /// Makes a partition due, because its position may have changed.
-    pub fn revisit(&mut self, of: TopicPartition) {
-        self.due.insert(of);
+    pub fn revisit(&mut self, topic_partition: TopicPartition) {
+        self.due.insert(topic_partition);
     }
 
     /// Makes the delayed partitions due if their time has come. Returns whether any is due.
@@ -57,37 +57,46 @@ impl Schedule {
     }
 
     /// Whether a partition is left out at present.
-    pub fn is_delayed(&self, of: TopicPartition) -> bool {
-        self.delayed.contains(&of)
+    pub fn is_delayed(&self, topic_partition: TopicPartition) -> bool {
+        self.delayed.contains(&topic_partition)
     }
 
     /// Leaves a partition out, until `until` at the latest.
-    pub fn delay(&mut self, of: TopicPartition, until: Instant) {
+    pub fn delay(&mut self, topic_partition: TopicPartition, until: Instant) {
         self.resume_at = Some(self.resume_at.map_or(until, |at| at.min(until)));
-        self.delayed.insert(of);
+        self.delayed.insert(topic_partition);
     }
 
     /// Counts a failure. Returns how many the partition has had in a row.
-    pub fn count_failure(&mut self, of: TopicPartition) -> u32 {
-        let failures = self.failures.entry(of).or_default();
+    pub fn count_failure(&mut self, topic_partition: TopicPartition) -> u32 {
+        let failures = self.failures.entry(topic_partition).or_default();
         *failures = failures.saturating_add(1);
         *failures
     }
 
     /// Forgets a partition's failures.
-    pub fn clear_failures(&mut self, of: TopicPartition) {
-        self.failures.remove(&of);
+    pub fn clear_failures(&mut self, topic_partition: TopicPartition) {
+        self.failures.remove(&topic_partition);
     }
 
     /// Notes that an empty log restarts at `base_offset`, where the leader's batch with `offset`
     /// begins. The leader refuses offsets below its log start, so the follower asks for `offset`.
-    pub fn restarts_in_batch(&mut self, of: TopicPartition, base_offset: i64, offset: i64) {
-        self.starts_in_batch.insert(of, (base_offset, offset.max(base_offset)));
+    pub fn restarts_in_batch(
+        &mut self,
+        topic_partition: TopicPartition,
+        base_offset: i64,
+        offset: i64,
+    ) {
+        self.starts_in_batch.insert(topic_partition, (base_offset, offset.max(base_offset)));
     }
 
     /// The position to ask for, if the partition's log ends at `end`.
-    pub fn position(&mut self, of: TopicPartition, end: FetchPosition) -> FetchPosition {
-        match self.starts_in_batch.remove(&of) {
+    pub fn position(
+        &mut self,
+        topic_partition: TopicPartition,
+        end: FetchPosition,
+    ) -> FetchPosition {
+        match self.starts_in_batch.remove(&topic_partition) {
             Some((base_offset, offset)) if base_offset == end.offset => {
                 FetchPosition { offset, ..end }
             }

@@ -24,8 +24,8 @@ pub struct FollowerSession {
 
 impl FollowerSession {
     /// The position that the last request has stated for a partition.
-    pub fn position(&self, of: TopicPartition) -> Option<FetchPosition> {
-        self.positions.get(&of).copied()
+    pub fn position(&self, topic_partition: TopicPartition) -> Option<FetchPosition> {
+        self.positions.get(&topic_partition).copied()
     }
 
     /// Whether it has no partition.
@@ -43,22 +43,30 @@ impl FollowerSession {
     ) -> FetchRequest {
         let mut named = Vec::new();
         let mut forgotten = Vec::new();
-        for (of, position) in changes {
+        for (topic_partition, position) in changes {
             match position {
-                Some(new) if self.positions.insert(of, new) != position => named.push((of, new)),
-                None if self.positions.remove(&of).is_some() => forgotten.push((of, of.index)),
+                Some(new) if self.positions.insert(topic_partition, new) != position => {
+                    named.push((topic_partition, new))
+                }
+                None if self.positions.remove(&topic_partition).is_some() => {
+                    forgotten.push((topic_partition, topic_partition.index))
+                }
                 _ => {}
             }
         }
         if self.epoch == 0 {
-            named = self.positions.iter().map(|(of, position)| (*of, *position)).collect();
+            named = self
+                .positions
+                .iter()
+                .map(|(topic_partition, position)| (*topic_partition, *position))
+                .collect();
             named.rotate_left(self.full_requests % self.positions.len().max(1));
             self.full_requests += 1;
             forgotten.clear();
         }
-        let named = named.into_iter().map(|(of, position)| {
+        let named = named.into_iter().map(|(topic_partition, position)| {
             let partition = FetchPartition {
-                partition: of.index,
+                partition: topic_partition.index,
                 current_leader_epoch: position.leader_epoch,
                 fetch_offset: position.offset,
                 last_fetched_epoch: position.last_epoch,
@@ -66,7 +74,7 @@ impl FollowerSession {
                 partition_max_bytes,
                 ..FetchPartition::default()
             };
-            (of, partition)
+            (topic_partition, partition)
         });
         FetchRequest {
             session_id: self.id,

@@ -211,9 +211,10 @@ impl Round {
             return Some((Step::ChangeManifest, request));
         }
         if !self.entries.is_empty() {
-            let of = self.partitions.pop()?;
-            let request = Request::get(Keys::new(of.topic, of.index).manifest());
-            return Some((Step::ReadManifest(of), request));
+            let topic_partition = self.partitions.pop()?;
+            let request =
+                Request::get(Keys::new(topic_partition.topic, topic_partition.index).manifest());
+            return Some((Step::ReadManifest(topic_partition), request));
         }
         if let Some(&TopicPartition { topic, index }) = self.partitions.last() {
             let prefix = Keys::new(topic, index).prefix();
@@ -248,10 +249,10 @@ impl Round {
                 }
                 self.entries = names.map_err(JanitorProblem::Bucket)?;
             }
-            Step::ReadManifest(of) => {
+            Step::ReadManifest(topic_partition) => {
                 let found = object_in(answer).map_err(JanitorProblem::Bucket)?;
                 let entries = std::mem::take(&mut self.entries);
-                self.changes = plan(image, generation, of, &entries, found)?;
+                self.changes = plan(image, generation, topic_partition, &entries, found)?;
                 self.changes.reverse();
             }
             // A put can fail by its own earlier attempt, so even that needs another round.

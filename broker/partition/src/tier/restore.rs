@@ -139,7 +139,7 @@ fn partition_count(old: &Image, remote_logs: &RemoteLogs, topic: &TopicImage) ->
     let at = |index| TopicPartition { topic: topic.id, index };
     let held =
         remote_logs.range(at(0)..at(i32::MAX)).filter(|(_, it)| **it != RemoteLog::Unreadable);
-    let last = held.map(|(of, _)| of.index).next_back();
+    let last = held.map(|(topic_partition, _)| topic_partition.index).next_back();
     backed_up.max(last.map_or(0, |index| index.saturating_add(1)))
 }
 

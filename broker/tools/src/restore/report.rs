@@ -136,17 +136,26 @@ fn losses(found: &Found, new: &NewCluster) -> Vec<String> {
     let text = "All records of the topics that are compacted or not tiered, which come back empty";
     list(text, untiered.map(|it| it.name.to_string()).collect());
     let unreadable = remote_logs.iter().filter(|(_, it)| **it == RemoteLog::Unreadable);
-    let unreadable = unreadable.filter(|(of, _)| is_restored(seed, of.topic));
+    let unreadable =
+        unreadable.filter(|(topic_partition, _)| is_restored(seed, topic_partition.topic));
     let text = "The partitions in these folders stay offline until their missing or damaged \
                 manifests are put back";
-    list(text, unreadable.map(|(of, _)| format!("{}/{}/", of.topic, of.index)).collect());
+    list(
+        text,
+        unreadable
+            .map(|(topic_partition, _)| {
+                format!("{}/{}/", topic_partition.topic, topic_partition.index)
+            })
+            .collect(),
+    );
     let has_records =
         |held: &RemoteLog| matches!(held, RemoteLog::Manifest(it) if it.log_start < it.end_offset);
-    let left =
-        remote_logs.iter().filter(|(of, it)| has_records(it) && !is_restored(seed, of.topic));
+    let left = remote_logs.iter().filter(|(topic_partition, it)| {
+        has_records(it) && !is_restored(seed, topic_partition.topic)
+    });
     let text = "The backup has no tiered topic for these folders, which stay in the bucket until \
                 you delete them";
-    list(text, left.map(|(of, _)| format!("{}/", of.topic)).collect());
+    list(text, left.map(|(topic_partition, _)| format!("{}/", topic_partition.topic)).collect());
     let is_cut = |it: &&TopicImage| {
         it.partitions.values().any(|it| it.replicas.len() > it.removing.len() + new.brokers.len())
     };

@@ -60,7 +60,7 @@ pub(super) struct Found {
 
 /// What the bucket holds of one partition. See [`Found`].
 struct FoundPartition {
-    of: TopicPartition,
+    topic_partition: TopicPartition,
     remote_log: Option<RemoteLog>,
     is_absent: bool,
     beyond: Vec<String>,
@@ -91,14 +91,14 @@ impl Survey<'_> {
         let mut partitions: BTreeSet<_> = listed.into_iter().flatten().collect();
         // A partition without a manifest gets one, so that the old cluster cannot create it.
         partitions.extend(restore::restored_partitions(&old));
-        let held = in_parallel(&Vec::from_iter(partitions), |of| {
-            self.partition(*of, restore::is_restored(&old, of.topic))
+        let held = in_parallel(&Vec::from_iter(partitions), |topic_partition| {
+            self.partition(*topic_partition, restore::is_restored(&old, topic_partition.topic))
         })?;
-        let absent = held.iter().filter(|it| it.is_absent).map(|it| it.of).collect();
+        let absent = held.iter().filter(|it| it.is_absent).map(|it| it.topic_partition).collect();
         let beyond = held.iter().flat_map(|it| it.beyond.clone()).collect();
         let vanished = held.iter().flat_map(|it| it.vanished.clone()).collect();
         let remote_logs: RemoteLogs =
-            held.into_iter().filter_map(|it| Some((it.of, it.remote_log?))).collect();
+            held.into_iter().filter_map(|it| Some((it.topic_partition, it.remote_log?))).collect();
         let mut seed = restore::seed(&old, &remote_logs, self.new).with_context(refused)?;
         backup::settings::restore(&mut seed, &defaults);
         let mut indexes = contents::offset_backups(self.store).map_err(cannot_list)?;
@@ -150,8 +150,12 @@ impl Survey<'_> {
         Ok(((backup.head, image), Some(fenced.encode())))
     }
 
-    fn partition(&self, of: TopicPartition, is_restored: bool) -> anyhow::Result<FoundPartition> {
-        let keys = Keys::new(of.topic, of.index);
+    fn partition(
+        &self,
+        topic_partition: TopicPartition,
+        is_restored: bool,
+    ) -> anyhow::Result<FoundPartition> {
+        let keys = Keys::new(topic_partition.topic, topic_partition.index);
         // The listing comes first, because the fence gives an absent partition a manifest.
         let entries = contents::names(self.store, keys.prefix()).map_err(cannot_list)?;
         let is_ours = |entry: &String| {
@@ -168,7 +172,7 @@ impl Survey<'_> {
             _ => Default::default(),
         };
         let beyond = beyond.into_iter().map(|name| keys.folder(name)).collect();
-        Ok(FoundPartition { of, remote_log, is_absent, beyond, vanished })
+        Ok(FoundPartition { topic_partition, remote_log, is_absent, beyond, vanished })
     }
 
     fn remote_log(&self, keys: &Keys, is_restored: bool) -> anyhow::Result<Option<RemoteLog>> {

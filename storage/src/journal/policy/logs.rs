@@ -34,7 +34,7 @@ pub trait LogTable {
 /// One log of a [`LogTable`].
 pub struct LogMut<'a, M: Memory> {
     /// The log's partition.
-    pub of: &'a TopicPartition,
+    pub topic_partition: &'a TopicPartition,
     /// The log.
     pub log: &'a mut Log<M>,
     /// The log's use of one journal.

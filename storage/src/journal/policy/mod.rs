@@ -347,7 +347,9 @@ impl<T: LogTable> Policy<T> {
     ) {
         assert_eq!(self.phase, Phase::Building);
         assert!(out.is_empty(), "the extents of the previous log were taken");
-        let Some(LogMut { of, log, usage }) = logs.log_mut(key, self.kind) else { return };
+        let Some(LogMut { topic_partition, log, usage }) = logs.log_mut(key, self.kind) else {
+            return;
+        };
         assert!(usage.is_waiting, "a log joins a group once");
         usage.is_waiting = false;
         let is_admitted = if log.is_failed() {
@@ -359,7 +361,7 @@ impl<T: LogTable> Policy<T> {
             return logs.wake(key);
         }
         if usage.last_pin.is_none() {
-            fences.note_entries(*of);
+            fences.note_entries(*topic_partition);
         }
         if log.is_failed() {
             usage.last_pin = None;

@@ -21,7 +21,7 @@ const TOLERABLE: Conditions = Conditions {
 };
 
 struct Hosted {
-    of: TopicPartition,
+    topic_partition: TopicPartition,
     log: Log<SimMemory>,
     usage: Usage,
     disk: SimDisk,
@@ -38,7 +38,11 @@ impl LogTable for Vec<Hosted> {
     }
 
     fn log_mut(&mut self, key: usize, _: Kind) -> Option<LogMut<'_, SimMemory>> {
-        self.get_mut(key).map(|Hosted { of, log, usage, .. }| LogMut { of, log, usage })
+        self.get_mut(key).map(|Hosted { topic_partition, log, usage, .. }| LogMut {
+            topic_partition,
+            log,
+            usage,
+        })
     }
 
     fn keys_in(&self, (): ()) -> impl Iterator<Item = usize> {
@@ -86,13 +90,20 @@ impl Bench {
     }
 
     fn open_log(&mut self, durability: Durability) {
-        let of = TopicPartition { topic: Uuid([1; 16]), index: self.logs.len() as i32 };
+        let topic_partition =
+            TopicPartition { topic: Uuid([1; 16]), index: self.logs.len() as i32 };
         let config = LogConfig { durability, ..LogConfig::default() };
         let mut disk = SimDisk::new(1);
         let hint = RecoveryHint::default();
-        let (log, _) = Log::open(&mut disk, "t-0", config, hint, of.topic).unwrap();
+        let (log, _) = Log::open(&mut disk, "t-0", config, hint, topic_partition.topic).unwrap();
         disk.attach(log.dir());
-        self.logs.push(Hosted { of, log, usage: Usage::default(), disk, is_woken: false });
+        self.logs.push(Hosted {
+            topic_partition,
+            log,
+            usage: Usage::default(),
+            disk,
+            is_woken: false,
+        });
     }
 
     fn turn(&mut self, later: Duration) {
@@ -220,7 +231,10 @@ fn one_blocking_write_makes_the_records_of_all_logs_durable() {
     bench.write(400);
     assert!((0..2).all(|key| bench.is_durable(key) && bench.logs[key].is_woken));
     assert!(bench.writers().is_empty());
-    assert!(bench.fences.next(bench.logs[0].of).is_some(), "a truncation now needs a fence");
+    assert!(
+        bench.fences.next(bench.logs[0].topic_partition).is_some(),
+        "a truncation now needs a fence"
+    );
 }
 
 #[test]

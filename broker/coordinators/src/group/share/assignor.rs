@@ -39,20 +39,25 @@ pub(super) fn assign(topics: &Assignable<'_>, members: &[Subscriber<'_>]) -> Vec
             subscribers.entry(name).or_default().push(at);
         }
     }
-    let mut pools: Vec<(Vec<TopicPartition>, Vec<usize>)> =
-        subscribers.into_iter().map(|(name, of)| (topics[name].clone(), of)).collect();
-    if !pools.is_empty() && pools.iter().all(|(_, of)| of.len() == members.len()) {
+    let mut pools: Vec<(Vec<TopicPartition>, Vec<usize>)> = subscribers
+        .into_iter()
+        .map(|(name, topic_partition)| (topics[name].clone(), topic_partition))
+        .collect();
+    if !pools.is_empty()
+        && pools.iter().all(|(_, topic_partition)| topic_partition.len() == members.len())
+    {
         let mut all: Vec<TopicPartition> = pools.into_iter().flat_map(|(it, _)| it).collect();
         all.sort_unstable();
         pools = vec![(all, (0..members.len()).collect())];
     }
     let mut targets = vec![Partitions::new(); members.len()];
     let mut loads = vec![0; members.len()];
-    for (pool, mut of) in pools {
+    for (pool, mut topic_partition) in pools {
         // Leftover partitions go to the members that have got the fewest from other pools.
-        of.sort_by_key(|at| loads[*at]);
-        let previous: Vec<_> = of.iter().map(|at| positions(&pool, members[*at])).collect();
-        for (at, share) in of.into_iter().zip(divide(pool.len(), previous)) {
+        topic_partition.sort_by_key(|at| loads[*at]);
+        let previous: Vec<_> =
+            topic_partition.iter().map(|at| positions(&pool, members[*at])).collect();
+        for (at, share) in topic_partition.into_iter().zip(divide(pool.len(), previous)) {
             loads[at] += share.len();
             for TopicPartition { topic, index } in share.into_iter().map(|position| pool[position])
             {

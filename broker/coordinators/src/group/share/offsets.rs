@@ -134,8 +134,11 @@ impl ShareGroup {
         let purpose = self.own.in_flight.take()?;
         let mut change = Change::default();
         let mut states = self.own.states.clone();
-        let failed: BTreeSet<Uuid> =
-            results.iter().filter(|(_, it)| it.is_err()).map(|(of, _)| of.topic).collect();
+        let failed: BTreeSet<Uuid> = results
+            .iter()
+            .filter(|(_, it)| it.is_err())
+            .map(|(topic_partition, _)| topic_partition.topic)
+            .collect();
         for (partition, _) in results.iter().filter(|(_, result)| result.is_ok()) {
             match purpose {
                 // A topic starts as a whole. Otherwise the next attempt would take the failed

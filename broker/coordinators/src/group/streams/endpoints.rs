@@ -80,9 +80,9 @@ impl StreamsGroup {
 }
 
 fn listed(partitions: Partitions<'_>) -> Vec<TopicPartition> {
-    let of_topic = |(topic, of): (&str, BTreeSet<i32>)| TopicPartition {
+    let of_topic = |(topic, topic_partition): (&str, BTreeSet<i32>)| TopicPartition {
         topic: topic.to_owned(),
-        partitions: of.into_iter().collect(),
+        partitions: topic_partition.into_iter().collect(),
     };
     partitions.into_iter().map(of_topic).collect()
 }

@@ -75,14 +75,14 @@ impl Journals {
     }
 
     /// Tells a log whether its new records go into a journal, or straight into their segment.
-    pub fn offer(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    pub fn offer(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let is_leaving = hosted.is_leaving();
         let log = &mut hosted.partition.log;
         let kind = log.journal_kind() as usize;
         let route = match &mut self.0[hosted.dir][kind] {
             Some(journal) => {
-                journal.policy.route(slot, log, &mut hosted.journals[kind], is_leaving)
+                journal.policy.route(log_key, log, &mut hosted.journals[kind], is_leaving)
             }
             None => Route::Segment(Bypass::NoJournal),
         };

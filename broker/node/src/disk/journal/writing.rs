@@ -47,10 +47,10 @@ impl Journal {
         let mut extents = std::mem::take(&mut self.extents);
         for index in 0..self.policy.waiting().len() {
             cx.logs.prefetch_ahead(self.policy.waiting()[index..].iter());
-            let slot = self.policy.waiting()[index];
-            self.policy.add_log(cx.logs, &mut cx.disk.dirs[self.dir].fences, slot, &mut extents);
+            let log_key = self.policy.waiting()[index];
+            self.policy.add_log(cx.logs, &mut cx.disk.dirs[self.dir].fences, log_key, &mut extents);
             for extent in extents.drain(..) {
-                self.add_extent(cx, slot, &extent);
+                self.add_extent(cx, log_key, &extent);
             }
         }
         self.extents = extents;
@@ -60,7 +60,7 @@ impl Journal {
         true
     }
 
-    fn add_extent(&mut self, cx: &mut Context<'_>, slot: LogKey, extent: &Extent) {
+    fn add_extent(&mut self, cx: &mut Context<'_>, log_key: LogKey, extent: &Extent) {
         let Extent { file, base_offset, end_offset, .. } = *extent;
         let mut left = extent.positions.clone();
         while !left.is_empty() && !self.policy.has_setback() {
@@ -69,11 +69,11 @@ impl Journal {
                 self.end_frame(cx);
                 continue;
             }
-            let hosted = cx.logs.get(slot).expect("no log leaves while a group is built");
+            let hosted = cx.logs.get(log_key).expect("no log leaves while a group is built");
             let slice = hosted.partition.log.slice_at(file, left.start);
             let bytes = &slice[..slice.len().min(room).min((left.end - left.start) as usize)];
-            let topic = hosted.of.topic;
-            let partition = hosted.of.index;
+            let topic = hosted.topic_partition.topic;
+            let partition = hosted.topic_partition.index;
             let position = left.start as u32;
             self.frame.push(&Entry { topic, partition, base_offset, end_offset, position, bytes });
             left.start += bytes.len() as u64;

@@ -69,17 +69,18 @@ impl DiskReader {
         else {
             return;
         };
-        let is_idle =
-            cx.disk.dirs[cx.logs.dir_of(read.slot)].scheduler.is_free(cx.core.now(), Class::Read);
+        let is_idle = cx.disk.dirs[cx.logs.dir_of(read.log_key)]
+            .scheduler
+            .is_free(cx.core.now(), Class::Read);
         if !is_idle || !may_read_ahead(cx) || cx.world.stopping {
             return;
         }
-        let Some(hosted) = cx.logs.get(read.slot) else { return };
+        let Some(hosted) = cx.logs.get(read.log_key) else { return };
         let plan = hosted.partition.log.read(next, upto, bytes_max, true).map(within_a_read);
         // The first read of another segment opens it.
         let Ok(ReadPlan::Disk(plan)) = plan else { return };
-        let Some(file) = read_handle(cx, read.slot, plan.file) else { return };
-        let start = Segment { slot: read.slot, file: plan.file }.at(next);
+        let Some(file) = read_handle(cx, read.log_key, plan.file) else { return };
+        let start = Segment { log_key: read.log_key, file: plan.file }.at(next);
         let plan = sequential_plan(cx, start, plan);
         if cx.disk.read_cache.find(start).is_none()
             && self.in_flight_for(start, &plan).is_none()
@@ -147,7 +148,7 @@ fn serve_from_cache(cx: &mut Context<'_>, read: &ColdRead) -> Option<i64> {
     // A fetch that wants more than one buffer asks again.
     let bytes_max = bytes_max.min(READ_BYTES_MAX);
     let mut hit = cx.disk.read_cache.read(start, upto, bytes_max, cx.core.pool().clock())?;
-    if let Some(hosted) = cx.logs.get(read.slot).filter(|_| hit.next == hit.ahead) {
+    if let Some(hosted) = cx.logs.get(read.log_key).filter(|_| hit.next == hit.ahead) {
         let left = bytes_max.saturating_sub(hit.slices.iter().map(|slice| slice.len()).sum());
         hit.slices.extend(hosted.partition.log.read_rest(start.segment.file, hit.next, upto, left));
     }
@@ -162,9 +163,9 @@ fn keep(
     plan: &DiskPlan,
     buffer: ReadBuf,
 ) -> Result<(), ReadError> {
-    let slot = start.segment.slot;
+    let log_key = start.segment.log_key;
     let from = start.offset;
-    let log = &cx.logs.get(slot).ok_or(ReadError::Stale)?.partition.log;
+    let log = &cx.logs.get(log_key).ok_or(ReadError::Stale)?.partition.log;
     let found = log.finish_read(plan, from, i64::MAX, usize::MAX, true, &buffer)?;
     let end = RunEnd { offset: found.next_offset, position: plan.at + found.range.end as u64 };
     let memory_bytes = buffer.capacity();

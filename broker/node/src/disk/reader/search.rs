@@ -18,7 +18,7 @@ impl DiskReader {
     pub fn search(&mut self, cx: &mut Context<'_>, mut read: ColdRead) {
         let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
 
-        let Some(hosted) = cx.logs.get(read.slot) else {
+        let Some(hosted) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let found = match hosted.partition.log.offset_for_timestamp(target, from, upto) {
@@ -47,7 +47,7 @@ impl DiskReader {
         raw: &[u8],
     ) {
         let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
-        let Some(hosted) = cx.logs.get(read.slot) else {
+        let Some(hosted) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let log = &hosted.partition.log;
@@ -72,7 +72,7 @@ impl DiskReader {
             }
             Err(ReadError::Stale) => cx.emit(Event::Search(read)),
             Err(error) => {
-                self.corruptions.report(cx, read.slot, &error);
+                self.corruptions.report(cx, read.log_key, &error);
                 end_read(cx, read.purpose, Err(read_error(error)));
             }
         }

@@ -81,7 +81,7 @@ impl Stage {
 
 struct Move {
     route: Route,
-    slot: LogKey,
+    log_key: LogKey,
     copy: LogCopy,
     stage: Stage,
     /// Present while a helper of one directory works, or is about to work, in the other one.
@@ -106,7 +106,10 @@ impl Moves {
         if self.requests_seen != homes.requests {
             self.requests_seen = homes.requests;
             let own = homes.all().filter(|(_, it)| it.shard == cx.world.shard);
-            self.wanted.extend(own.filter(|(_, it)| it.wanted != it.dir).map(|(of, _)| of));
+            self.wanted.extend(
+                own.filter(|(_, it)| it.wanted != it.dir)
+                    .map(|(topic_partition, _)| topic_partition),
+            );
         }
         drop(homes);
         self.poll(cx);
@@ -125,20 +128,20 @@ impl Moves {
         let mut free_steps =
             STEPS_MAX.saturating_sub(self.running.values().filter(is_working).count());
         // Every move first gets its directories, by which a restart knows of it.
-        for of in &wanted {
-            free_steps -= usize::from(self.reconcile(cx, *of, free_steps > 0));
+        for topic_partition in &wanted {
+            free_steps -= usize::from(self.reconcile(cx, *topic_partition, free_steps > 0));
         }
-        for of in wanted {
-            free_steps -= usize::from(free_steps > 0 && self.advance(cx, of));
-            self.settle(cx, of);
+        for topic_partition in wanted {
+            free_steps -= usize::from(free_steps > 0 && self.advance(cx, topic_partition));
+            self.settle(cx, topic_partition);
         }
     }
 
     /// Lets a log drain once its batches are verified and acknowledged.
-    fn settle(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
-        let Some(it) = self.running.get_mut(&of) else { return };
+    fn settle(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
+        let Some(it) = self.running.get_mut(&topic_partition) else { return };
         let Stage::Settling(until) = it.stage else { return };
-        let hosted = cx.logs.get_mut(it.slot).expect("it was just reconciled");
+        let hosted = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
         let is_busy = hosted.partition.has_waiters() || hosted.partition.is_verifying();
         if is_busy && cx.core.now() < until {
             self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
@@ -146,31 +149,39 @@ impl Moves {
         }
         it.stage = Stage::Draining;
         hosted.move_step = Some(MoveStep::Switching);
-        cx.logs.touch(it.slot);
+        cx.logs.touch(it.log_key);
     }
 
     /// Gives up a move that no longer fits its request or its log, and begins one that is missing.
     /// Returns whether that has started a job.
-    fn reconcile(&mut self, cx: &mut Context<'_>, of: TopicPartition, may_begin: bool) -> bool {
-        let home = cx.shared.dirs.homes().get(of).filter(|it| it.wanted != it.dir);
-        let slot = match cx.world.place(of) {
-            Some(Place::Leader(slot) | Place::Follower(slot)) => Some(slot),
+    fn reconcile(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        may_begin: bool,
+    ) -> bool {
+        let home = cx.shared.dirs.homes().get(topic_partition).filter(|it| it.wanted != it.dir);
+        let log_key = match cx.world.place(topic_partition) {
+            Some(Place::Leader(log_key) | Place::Follower(log_key)) => Some(log_key),
             _ => None,
         };
-        let slot =
-            slot.filter(|it| cx.logs.get(*it).is_some_and(|it| !it.partition.log.is_failed()));
-        match self.running.get(&of) {
+        let log_key =
+            log_key.filter(|it| cx.logs.get(*it).is_some_and(|it| !it.partition.log.is_failed()));
+        match self.running.get(&topic_partition) {
             Some(it) if it.stage.is_switching() || it.stage == Stage::Stuck => return false,
             Some(it)
-                if slot == Some(it.slot) && home.is_some_and(|h| h.wanted == it.route.target) =>
+                if log_key == Some(it.log_key)
+                    && home.is_some_and(|h| h.wanted == it.route.target) =>
             {
                 return false;
             }
-            _ => self.abandon(cx, of),
+            _ => self.abandon(cx, topic_partition),
         }
-        match (home, slot) {
-            (None, _) => _ = self.wanted.remove(&of),
-            (Some(home), Some(slot)) if may_begin => return self.begin(cx, of, home, slot),
+        match (home, log_key) {
+            (None, _) => _ = self.wanted.remove(&topic_partition),
+            (Some(home), Some(log_key)) if may_begin => {
+                return self.begin(cx, topic_partition, home, log_key);
+            }
             _ => {}
         }
         false
@@ -179,14 +190,14 @@ impl Moves {
     fn begin(
         &mut self,
         cx: &mut Context<'_>,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         home: Home,
-        slot: LogKey,
+        log_key: LogKey,
     ) -> bool {
-        let topic = &cx.logs.get(slot).expect("it is in service").partition.topic;
-        let names = MoveNames::new(&topic.name, of.index, random_uuid());
+        let topic = &cx.logs.get(log_key).expect("it is in service").partition.topic;
+        let names = MoveNames::new(&topic.name, topic_partition.index, random_uuid());
         let names = names.expect("a request for a topic with so long a name is refused");
-        let route = Route { of, source: home.dir, target: home.wanted, names };
+        let route = Route { topic_partition, source: home.dir, target: home.wanted, names };
         if !route.is_up(&cx.shared.dirs) {
             return false;
         }
@@ -195,24 +206,29 @@ impl Moves {
         cx.shared
             .dirs
             .homes()
-            .set_future(of, Some(Future { dir: route.target, ..Future::default() }));
+            .set_future(topic_partition, Some(Future { dir: route.target, ..Future::default() }));
         start_step(cx, &route, copy.clone(), None, 0);
-        self.running.insert(of, Move { route, slot, copy, stage: Stage::Copying, visit: None });
+        self.running.insert(
+            topic_partition,
+            Move { route, log_key, copy, stage: Stage::Copying, visit: None },
+        );
         true
     }
 
     /// Takes the next step of an idle move. Returns whether it has.
-    fn advance(&mut self, cx: &mut Context<'_>, of: TopicPartition) -> bool {
+    fn advance(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) -> bool {
         let dirs = &cx.shared.dirs;
         let now_ms = cx.core.steady_ms();
         let is_ready = |it: &&mut Move| it.stage == Stage::Idle && it.route.is_up(dirs);
-        let Some(it) = self.running.get_mut(&of).filter(is_ready) else { return false };
+        let Some(it) = self.running.get_mut(&topic_partition).filter(is_ready) else {
+            return false;
+        };
         let rate = move_rate(cx.world.config_sources());
         if rate.is_some_and(|rate| dirs.move_throttle.is_exceeded(now_ms, rate)) {
             self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
             return false;
         }
-        let hosted = cx.logs.get_mut(it.slot).expect("it was just reconciled");
+        let hosted = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
         let segments = hosted.partition.log.stored_segments();
         let missing = hosted.partition.log.size_bytes().saturating_sub(it.copy.bytes(&segments));
         if missing >= dirs.open[it.route.target].space.available() {
@@ -248,13 +264,14 @@ impl Moves {
         segment: Option<Stored>,
         result: Result<LogCopy, CopyError>,
     ) {
-        let Some(it) = self.running.get_mut(&route.of).filter(|it| it.route == *route) else {
+        let Some(it) = self.running.get_mut(&route.topic_partition).filter(|it| it.route == *route)
+        else {
             return discard(cx, route.clone());
         };
         it.stage = Stage::Idle;
         it.visit = None;
         // Without its log, the next poll gives the move up.
-        let Some(log) = cx.logs.get(it.slot).map(|hosted| &hosted.partition.log) else { return };
+        let Some(log) = cx.logs.get(it.log_key).map(|hosted| &hosted.partition.log) else { return };
         let segments = log.stored_segments();
         match result {
             Ok(copy) => it.copy = copy,
@@ -266,7 +283,7 @@ impl Moves {
         let bytes = it.copy.bytes(&segments);
         let end_offset = it.copy.end_offset;
         let future = Future { dir: route.target, bytes, end_offset };
-        cx.shared.dirs.homes().set_future(route.of, Some(future));
+        cx.shared.dirs.homes().set_future(route.topic_partition, Some(future));
     }
 
     /// Gives up a move that has failed, and its request.
@@ -275,21 +292,23 @@ impl Moves {
         let to = &cx.shared.dirs.open[route.target].path;
         tracing::error!(partition, to, %why, "the replica cannot be moved, and stays where it is");
         cx.counters.faults.moves_failed += 1;
-        self.abandon(cx, route.of);
+        self.abandon(cx, route.topic_partition);
         let mut homes = cx.shared.dirs.homes();
-        if homes.get(route.of).is_some_and(|home| home.wanted == route.target) {
-            homes.request(route.of, route.source);
+        if homes.get(route.topic_partition).is_some_and(|home| home.wanted == route.target) {
+            homes.request(route.topic_partition, route.source);
         }
     }
 
     /// Ends a move, and has what it leaves removed. A decided move may only end once its log is
     /// open or deleted.
-    pub(super) fn abandon(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
-        let Some(Move { route, slot, stage, .. }) = self.running.remove(&of) else { return };
-        cx.shared.dirs.homes().set_future(of, None);
-        if let Some(hosted) = cx.logs.get_mut(slot) {
+    pub(super) fn abandon(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
+        let Some(Move { route, log_key, stage, .. }) = self.running.remove(&topic_partition) else {
+            return;
+        };
+        cx.shared.dirs.homes().set_future(topic_partition, None);
+        if let Some(hosted) = cx.logs.get_mut(log_key) {
             hosted.move_step = None;
-            cx.logs.touch(slot);
+            cx.logs.touch(log_key);
         }
         // A job that is running does that when it has ended.
         if !matches!(stage, Stage::Copying | Stage::Switching) {
@@ -301,17 +320,18 @@ impl Moves {
     pub(super) fn switch(
         &mut self,
         cx: &mut Context<'_>,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         mut log: Log<LogMemory>,
     ) {
-        let it = self.running.get_mut(&of).expect("a log that is dropped leaves the queue");
+        let it =
+            self.running.get_mut(&topic_partition).expect("a log that is dropped leaves the queue");
         let is_saved =
             std::mem::replace(&mut it.stage, Stage::Switching) == Stage::Saving(Some(true));
         let route = it.route.clone();
         let mut copy = it.copy.clone();
         let dirs = Arc::clone(&cx.shared.dirs);
-        let fences =
-            [route.target, route.source].map(|dir| fence(cx, dir, of, route.names.live.clone(), 0));
+        let fences = [route.target, route.source]
+            .map(|dir| fence(cx, dir, topic_partition, route.names.live.clone(), 0));
         cx.spawn(route.source, Queue::Unordered, move || {
             let source = &dirs.open[route.source];
             let segments = log.segments_when_closed();
@@ -340,19 +360,22 @@ impl Moves {
     }
 
     /// The move whose copy has to be given the log's name before the log is opened, if any.
-    pub(super) fn decided(&self, of: TopicPartition) -> Option<Route> {
-        self.running.get(&of).filter(|it| it.stage == Stage::Decided).map(|it| it.route.clone())
+    pub(super) fn decided(&self, topic_partition: TopicPartition) -> Option<Route> {
+        self.running
+            .get(&topic_partition)
+            .filter(|it| it.stage == Stage::Decided)
+            .map(|it| it.route.clone())
     }
 
     /// A log has been opened. That completes its move, if one was decided.
-    pub(super) fn opened(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
-        let Some(Route { target, names, .. }) = self.decided(of) else { return };
+    pub(super) fn opened(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
+        let Some(Route { target, names, .. }) = self.decided(topic_partition) else { return };
         tracing::info!(
             partition = names.live,
             to = cx.shared.dirs.open[target].path,
             "moved a replica"
         );
-        self.abandon(cx, of);
+        self.abandon(cx, topic_partition);
         // The next move may begin at once.
         self.throttled_until = Some(cx.core.now());
     }
@@ -377,42 +400,50 @@ impl Lifecycle {
     }
 
     /// Takes a drained log out of service, and saves its offsets in the directory that gets it.
-    pub(super) fn begin_switch(&mut self, cx: &mut Context<'_>, slot: LogKey) {
-        cx.emit(Event::Resigned(slot));
-        let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
-        let (of, end) = hosted.report_offsets();
-        let it = self.moves.running.get_mut(&of).expect("only a move drains a log");
+    pub(super) fn begin_switch(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
+        cx.emit(Event::Resigned(log_key));
+        let Some(mut hosted) = take_out(cx, log_key, ErrorCode::NotLeaderOrFollower) else {
+            return;
+        };
+        let (topic_partition, end) = hosted.report_offsets();
+        let it = self.moves.running.get_mut(&topic_partition).expect("only a move drains a log");
         it.stage = Stage::Saving(None);
-        self.closed[hosted.dir].switch(of, hosted.partition);
-        cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![(of, end)]));
+        self.closed[hosted.dir].switch(topic_partition, hosted.partition);
+        cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![(topic_partition, end)]));
         cx.post(
             ShardId::FIRST,
-            Message::SaveCheckpoints(it.route.target, AfterCheckpoint::Move(slot)),
+            Message::SaveCheckpoints(it.route.target, AfterCheckpoint::Move(log_key)),
         );
     }
 
-    /// Takes the result of the checkpoint write for which the log that had `slot` has waited. If
+    /// Takes the result of the checkpoint write for which the log that had `log_key` has waited. If
     /// that has failed, the log is closed and opened again where it is.
-    pub fn move_prepared(&mut self, cx: &mut Context<'_>, slot: LogKey, is_saved: bool) {
-        let waits = |it: &&mut Move| it.slot == slot && it.stage == Stage::Saving(None);
+    pub fn move_prepared(&mut self, cx: &mut Context<'_>, log_key: LogKey, is_saved: bool) {
+        let waits = |it: &&mut Move| it.log_key == log_key && it.stage == Stage::Saving(None);
         let Some(it) = self.moves.running.values_mut().find(waits) else { return };
         it.stage = Stage::Saving(Some(is_saved));
-        let Route { of, source, .. } = it.route;
-        self.checkpoints_saved(cx, source, of, is_saved);
+        let Route { topic_partition, source, .. } = it.route;
+        self.checkpoints_saved(cx, source, topic_partition, is_saved);
     }
 
     /// Keeps the logs from waiting for a target that is down. A stop does not wait for any target.
     pub(super) fn leave_failed_targets(&mut self, cx: &mut Context<'_>) {
         let is_down = |it: &&Move| cx.shared.dirs.open[it.route.target].is_down();
         let affected = self.moves.running.values().filter(|it| cx.world.stopping || is_down(it));
-        let affected: Vec<_> = affected.map(|it| (it.route.of, it.slot, it.stage)).collect();
-        for (of, slot, stage) in affected {
+        let affected: Vec<_> =
+            affected.map(|it| (it.route.topic_partition, it.log_key, it.stage)).collect();
+        for (topic_partition, log_key, stage) in affected {
             match stage {
-                Stage::Settling(_) | Stage::Draining => self.moves.abandon(cx, of),
-                Stage::Saving(None) => self.move_prepared(cx, slot, false),
+                Stage::Settling(_) | Stage::Draining => self.moves.abandon(cx, topic_partition),
+                Stage::Saving(None) => self.move_prepared(cx, log_key, false),
                 // The job cannot be taken back, so another broker has to lead.
                 Stage::Switching if !cx.world.stopping => {
-                    self.outages.went_offline(cx, of, Cause::Io, &"the target of its move hangs");
+                    self.outages.went_offline(
+                        cx,
+                        topic_partition,
+                        Cause::Io,
+                        &"the target of its move hangs",
+                    );
                 }
                 _ => {}
             }
@@ -445,11 +476,12 @@ impl Lifecycle {
         route: Route,
         result: Result<Result<(), CopyError>, (DiskError, bool)>,
     ) {
-        let Route { of, source, target, .. } = route;
-        self.end_attempt(cx, source, of);
-        let Some(it) = self.moves.running.get_mut(&of).filter(|it| it.route == route) else {
+        let Route { topic_partition, source, target, .. } = route;
+        self.end_attempt(cx, source, topic_partition);
+        let Some(it) = self.moves.running.get_mut(&topic_partition).filter(|it| it.route == route)
+        else {
             // The replica has left this node meanwhile.
-            self.closed[source].forget(of);
+            self.closed[source].forget(topic_partition);
             return discard(cx, route);
         };
         it.stage = Stage::Idle;
@@ -459,29 +491,29 @@ impl Lifecycle {
                 it.stage = Stage::Decided;
                 let both = self.closed.get_disjoint_mut([source.index(), target.index()]);
                 let [from, to] = both.expect("a move has two directories");
-                from.switched(of, Some(to));
-                cx.shared.dirs.homes().moved(of, target);
-                cx.shared.cluster.post(MembershipMessage::Moved(of));
+                from.switched(topic_partition, Some(to));
+                cx.shared.dirs.homes().moved(topic_partition, target);
+                cx.shared.cluster.post(MembershipMessage::Moved(topic_partition));
                 self.open_next(cx, target);
             }
             Ok(Err(error)) => {
                 self.moves.cancel(cx, &route, &error);
-                self.closed[source].switched(of, None);
+                self.closed[source].switched(topic_partition, None);
                 self.open_next(cx, source);
             }
             Err((error, true)) => {
                 self.moves.cancel(cx, &route, &error);
-                self.outages.went_offline(cx, of, Cause::of_error(error), &error);
+                self.outages.went_offline(cx, topic_partition, Cause::of_error(error), &error);
                 let retry_ms = cx.core.steady_ms() + REOPEN_AFTER_MS;
-                self.closed[source].fail(of, Default::default(), Some(retry_ms));
-                cx.world.set_place(of, Place::Failed);
+                self.closed[source].fail(topic_partition, Default::default(), Some(retry_ms));
+                cx.world.set_place(topic_partition, Place::Failed);
             }
             Err((error, false)) => {
                 it.stage = Stage::Stuck;
                 cx.counters.faults.moves_failed += 1;
-                self.outages.went_offline(cx, of, Cause::FlushFailed, &error);
-                self.closed[source].fail(of, Default::default(), None);
-                cx.world.set_place(of, Place::Failed);
+                self.outages.went_offline(cx, topic_partition, Cause::FlushFailed, &error);
+                self.closed[source].fail(topic_partition, Default::default(), None);
+                cx.world.set_place(topic_partition, Place::Failed);
             }
         }
     }

@@ -21,9 +21,9 @@ use crate::context::logs::Hosted;
 use crate::message::Completion;
 
 /// Whether the partition's topic has tiered storage that this broker cannot use.
-pub(super) fn is_withheld(cx: &Context<'_>, of: TopicPartition) -> bool {
+pub(super) fn is_withheld(cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
     let image = &cx.world.image;
-    image.topic(of.topic).is_some_and(|topic| {
+    image.topic(topic_partition.topic).is_some_and(|topic| {
         tiering::is_withheld(image, &topic.name, cx.shared.config.has_bucket())
     })
 }
@@ -34,15 +34,20 @@ impl Lifecycle {
         &mut self,
         cx: &mut Context<'_>,
         dir: DirIndex,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         hint: RecoveryHint,
     ) {
-        if self.moves.decided(of).is_none() {
-            self.moves.abandon(cx, of);
+        if self.moves.decided(topic_partition).is_none() {
+            self.moves.abandon(cx, topic_partition);
         }
-        self.closed[dir].withhold(of, hint);
-        self.outages.went_offline(cx, of, Cause::Tiered, &"Ringlog cannot read remote segments");
-        cx.world.set_place(of, Place::Failed);
+        self.closed[dir].withhold(topic_partition, hint);
+        self.outages.went_offline(
+            cx,
+            topic_partition,
+            Cause::Tiered,
+            &"Ringlog cannot read remote segments",
+        );
+        cx.world.set_place(topic_partition, Place::Failed);
     }
 
     /// Follows the topics for which `delta` switches tiered storage on or off. A broker that cannot
@@ -56,19 +61,21 @@ impl Lifecycle {
                 tiering::is_enabled(&delta.old, name) != tiering::is_enabled(&delta.new, name);
             let is_given_up = tiering::is_given_up(&delta.new, name);
             for (index, &place) in (0..).zip(&topic.places) {
-                let of = TopicPartition { topic: topic.name.id, index };
-                let Some(dir) = cx.shared.dirs.dir_of(of) else { continue };
+                let topic_partition = TopicPartition { topic: topic.name.id, index };
+                let Some(dir) = cx.shared.dirs.dir_of(topic_partition) else { continue };
                 match place {
-                    Place::Leader(slot) | Place::Follower(slot) if is_withheld => {
-                        let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+                    Place::Leader(log_key) | Place::Follower(log_key) if is_withheld => {
+                        let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
                         let hint = hosted.report_offsets().1.lower_to(i64::MAX);
                         let code = ErrorCode::NotLeaderOrFollower;
-                        self.drop_log(cx, dir, of, &topic.name, place, code);
-                        self.withhold(cx, dir, of, hint);
+                        self.drop_log(cx, dir, topic_partition, &topic.name, place, code);
+                        self.withhold(cx, dir, topic_partition, hint);
                     }
-                    Place::Leader(_) | Place::Follower(_) if is_switched => self.apply_role(cx, of),
-                    Place::Failed if is_given_up && self.closed[dir].release(of) => {
-                        cx.world.set_place(of, Place::Opening);
+                    Place::Leader(_) | Place::Follower(_) if is_switched => {
+                        self.apply_role(cx, topic_partition)
+                    }
+                    Place::Failed if is_given_up && self.closed[dir].release(topic_partition) => {
+                        cx.world.set_place(topic_partition, Place::Opening);
                         self.open_next(cx, dir);
                     }
                     _ => {}
@@ -80,14 +87,16 @@ impl Lifecycle {
     /// Closes the log of a withheld replica as a clean stop does. Nothing of it is in flight.
     pub(super) fn close_withheld(cx: &mut Context<'_>, hosted: Hosted) {
         let dir = hosted.dir;
-        let of = hosted.of;
+        let topic_partition = hosted.topic_partition;
         let log = hosted.partition.log;
         let mut disk = cx.shared.dirs.open[dir].blocking();
-        cx.spawn(dir, Queue::Ordered, move || Completion::LogClosed(dir, of, log.close(&mut disk)));
+        cx.spawn(dir, Queue::Ordered, move || {
+            Completion::LogClosed(dir, topic_partition, log.close(&mut disk))
+        });
     }
 
     /// The log of a withheld replica is closed.
-    pub fn log_closed(&mut self, dir: DirIndex, of: TopicPartition, is_clean: bool) {
-        self.closed[dir].end_closing(of, is_clean);
+    pub fn log_closed(&mut self, dir: DirIndex, topic_partition: TopicPartition, is_clean: bool) {
+        self.closed[dir].end_closing(topic_partition, is_clean);
     }
 }

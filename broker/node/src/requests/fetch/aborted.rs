@@ -42,14 +42,14 @@ impl Fetches {
         let upto = end_of(fetched).expect("records have an end");
         let mut search = AbortedSearch::new(from, upto);
         let found = match place {
-            Ok(Place::Leader(slot) | Place::Follower(slot)) => {
-                if cx.logs.get(slot).is_some_and(|it| it.partition.log.is_outdated(&search)) {
+            Ok(Place::Leader(log_key) | Place::Follower(log_key)) => {
+                if cx.logs.get(log_key).is_some_and(|it| it.partition.log.is_outdated(&search)) {
                     // The records were left to the bucket during the read. The next fetch gets them
                     // from there, with their aborted transactions.
                     fetched.clear();
                     return None;
                 }
-                self.find_aborted(cx, slot, &mut search)
+                self.find_aborted(cx, log_key, &mut search)
             }
             _ => Err(ErrorCode::NotLeaderOrFollower),
         };
@@ -64,10 +64,10 @@ impl Fetches {
     fn find_aborted(
         &self,
         cx: &Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         search: &mut AbortedSearch,
     ) -> Result<Option<AbortedPlan>, ErrorCode> {
-        let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let hosted = cx.logs.get(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
         hosted.partition.log.find_aborted(search).map_err(read_error)
     }
 
@@ -85,8 +85,8 @@ impl Fetches {
             pending.results[at] = fetched;
         }
         match (next, place) {
-            (Some(next), Ok(Place::Leader(slot) | Place::Follower(slot))) => {
-                read_index(cx, entry_ref, slot, next);
+            (Some(next), Ok(Place::Leader(log_key) | Place::Follower(log_key))) => {
+                read_index(cx, entry_ref, log_key, next);
             }
             _ => self.entry_read(cx, request, at),
         }
@@ -97,17 +97,17 @@ impl Fetches {
         &mut self,
         cx: &mut Context<'_>,
         entry_ref: FetchEntry,
-        slot: LogKey,
+        log_key: LogKey,
         mut search: AbortedSearch,
         plan: AbortedPlan,
         bytes: io::Result<Vec<u8>>,
     ) {
         let FetchEntry { request, pass, at } = entry_ref;
-        if cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_outdated(&search)) {
+        if cx.logs.get(log_key).is_some_and(|hosted| hosted.partition.log.is_outdated(&search)) {
             // The search is outdated, so drop the records and let the fetch read them again.
             return self.fetch_read_done(cx, entry_ref, Ok(Vec::new()));
         }
-        let taken = match (cx.logs.get_mut(slot), bytes) {
+        let taken = match (cx.logs.get_mut(log_key), bytes) {
             (None, _) => Err(ErrorCode::NotLeaderOrFollower),
             (Some(hosted), _) if hosted.partition.log.is_failed() => {
                 Err(ErrorCode::KafkaStorageError)
@@ -123,10 +123,10 @@ impl Fetches {
             (Some(_), Err(_)) => Err(ErrorCode::KafkaStorageError),
         };
         let found = match taken {
-            Ok(false) => match self.find_aborted(cx, slot, &mut search) {
+            Ok(false) => match self.find_aborted(cx, log_key, &mut search) {
                 Ok(Some(plan)) => {
                     let next = (search, plan);
-                    return read_index(cx, entry_ref, slot, next);
+                    return read_index(cx, entry_ref, log_key, next);
                 }
                 ended => ended.map(|_| search.found()),
             },
@@ -155,12 +155,12 @@ impl Fetches {
 }
 
 /// Reads the index that a search wants next, on the helper thread.
-pub(super) fn read_index(cx: &mut Context<'_>, entry_ref: FetchEntry, slot: LogKey, step: Next) {
+pub(super) fn read_index(cx: &mut Context<'_>, entry_ref: FetchEntry, log_key: LogKey, step: Next) {
     let (search, plan) = step;
-    let path = cx.logs.get(slot).map(|it| it.partition.log.dir().join(&plan.path));
-    let data = cx.log_dir(slot).data.clone();
-    cx.spawn(cx.logs.dir_of(slot), Queue::Ordered, move || {
+    let path = cx.logs.get(log_key).map(|it| it.partition.log.dir().join(&plan.path));
+    let data = cx.log_dir(log_key).data.clone();
+    cx.spawn(cx.logs.dir_of(log_key), Queue::Ordered, move || {
         let bytes = path.map_or(Err(io::ErrorKind::NotFound.into()), |path| data.read_file(path));
-        Completion::AbortedIndex { entry_ref, slot, search, plan, bytes }
+        Completion::AbortedIndex { entry_ref, log_key, search, plan, bytes }
     });
 }

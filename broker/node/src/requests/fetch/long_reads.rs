@@ -19,7 +19,7 @@ use crate::files::read_cache::Segment;
 /// A read that may need several buffers.
 #[derive(Debug)]
 pub(super) struct LongRead {
-    slot: LogKey,
+    log_key: LogKey,
     file: FileId,
     /// The request for the latest buffer. Its limit is the number of bytes that are still wanted.
     purpose: ReadFor,
@@ -37,7 +37,7 @@ impl LongRead {
     pub fn of(first: &ColdRead) -> Option<LongRead> {
         let (.., bytes_max) = first.purpose.range()?;
         let file = first.file().filter(|_| bytes_max > READ_BYTES_MAX)?;
-        Some(LongRead { slot: first.slot, file, purpose: first.purpose, slices: Vec::new() })
+        Some(LongRead { log_key: first.log_key, file, purpose: first.purpose, slices: Vec::new() })
     }
 
     /// Plans the read behind the batch `last`, unless another such batch would not fit.
@@ -45,10 +45,10 @@ impl LongRead {
         let ReadFor::Fetch { from, upto, bytes_max, .. } = &mut self.purpose else { return None };
         *from = last.offsets.end;
         *bytes_max = bytes_max.checked_sub(last.bytes.end).filter(|it| *it >= last.bytes.len())?;
-        let plan = cx.logs.get(self.slot)?.partition.log.read(*from, *upto, *bytes_max, true);
+        let plan = cx.logs.get(self.log_key)?.partition.log.read(*from, *upto, *bytes_max, true);
         let plan =
             plan.ok().filter(|it| matches!(it, ReadPlan::Disk(it) if it.file == self.file))?;
-        Some(ColdRead { slot: self.slot, purpose: self.purpose, plan: within_a_read(plan) })
+        Some(ColdRead { log_key: self.log_key, purpose: self.purpose, plan: within_a_read(plan) })
     }
 
     /// Takes the `result` of the latest read. No further read starts after `deadline`.
@@ -59,7 +59,7 @@ impl LongRead {
         deadline: Instant,
     ) -> Step {
         let is_first = self.slices.is_empty();
-        if !is_first && cx.logs.is_retired(Segment { slot: self.slot, file: self.file }) {
+        if !is_first && cx.logs.is_retired(Segment { log_key: self.log_key, file: self.file }) {
             return Step::Done(Ok(Vec::new()));
         }
         let wanted = self.purpose.range().map_or(0, |(.., bytes_max)| bytes_max);

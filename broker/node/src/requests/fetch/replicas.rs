@@ -10,14 +10,14 @@ use ringlog_wire::ErrorCode;
 use crate::context::Context;
 use crate::replication::upkeep;
 
-/// Checks a fetch against the replica in `slot`, and returns its answer without records.
+/// Checks a fetch against the replica `log_key`, and returns its answer without records.
 pub(super) fn admit(
     cx: &mut Context<'_>,
-    slot: LogKey,
+    log_key: LogKey,
     ask: &PartitionFetch,
     requester: Requester,
 ) -> Result<Fetched, ErrorCode> {
-    let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
+    let hosted = cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted);
     let hosted = hosted.ok_or(ErrorCode::NotLeaderOrFollower)?;
     let partition = &mut hosted.partition;
     let mut result = Fetched {
@@ -40,9 +40,9 @@ pub(super) fn admit(
             result.diverging = partition.follower_fetched(cx.core.steady_ms(), &fetch)?;
             result.is_catching_up = offset < result.durable || !partition.is_in_sync(replica_id);
             if result.diverging.is_some() {
-                upkeep::check_divergence(cx, slot, replica_id, last_epoch);
+                upkeep::check_divergence(cx, log_key, replica_id, last_epoch);
             }
-            cx.logs.touch(slot);
+            cx.logs.touch(log_key);
         }
         (Requester::Consumer(_) | Requester::Repairer, Err(ErrorCode::NotLeaderOrFollower))
             if is_readable(cx.world, ask) => {}

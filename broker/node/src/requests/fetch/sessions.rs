@@ -166,8 +166,8 @@ impl Fetches {
         fetched: &Fetched,
     ) -> bool {
         match place {
-            Ok(Place::Leader(slot) | Place::Follower(slot)) => {
-                self.marks(cx, slot) == Some(fetched.marks())
+            Ok(Place::Leader(log_key) | Place::Follower(log_key)) => {
+                self.marks(cx, log_key) == Some(fetched.marks())
             }
             _ => true,
         }
@@ -204,8 +204,8 @@ impl Fetches {
         place: Result<Place, ErrorCode>,
     ) {
         let watcher = SessionWatcher { shard: cx.world.shard, session, place: fetch.place };
-        if let Ok(Place::Leader(slot) | Place::Follower(slot)) = place
-            && let Some(hosted) = cx.logs.get_mut(slot)
+        if let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = place
+            && let Some(hosted) = cx.logs.get_mut(log_key)
         {
             hosted.partition.watch_session(watcher);
         }

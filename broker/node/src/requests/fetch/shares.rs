@@ -15,14 +15,14 @@ const DISK_BYTES_MIN: usize = 256 << 10;
 
 impl Fetches {
     /// Reads at least one batch and about `bytes_max` from `offset` on, from the leader's log in
-    /// `slot`. If that needs the disk, it returns `None`. If `waiter` names a share partition, the
-    /// read begins, and that share partition gets [`DISK_BYTES_MIN`] or more by an event.
+    /// `log_key`. If that needs the disk, it returns `None`. If `waiter` names a share partition,
+    /// the read begins, and that share partition gets [`DISK_BYTES_MIN`] or more by an event.
     pub fn read_for_share(
         &mut self,
         cx: &mut Context<'_>,
         waiter: Option<SharePartitionKey>,
         from: TopicPartition,
-        slot: LogKey,
+        log_key: LogKey,
         offset: i64,
         bytes_max: usize,
         isolation: Isolation,
@@ -37,7 +37,7 @@ impl Fetches {
             bytes_max: bytes_max.max(DISK_BYTES_MIN),
             place: 0,
         };
-        let place = Ok(Place::Leader(slot));
+        let place = Ok(Place::Leader(log_key));
         let requester = Requester::OldConsumer;
         if let (fetched, None) =
             self.fetch_partition(cx, &fetch, place, requester, isolation, bytes_max, true)

@@ -16,7 +16,7 @@ const PARTITIONS_MAX: usize = 64;
 /// The most bytes of a batch whose place is prefetched. The CPU detects a longer copy by itself.
 const BYTES_MAX: usize = 1024;
 
-/// The slots of logs, each with the records that it is about to get.
+/// The keys of logs, each with the records that it is about to get.
 type Appends<'a> = SmallVec<[(LogKey, &'a [u8]); PARTITIONS_MAX]>;
 
 /// Prefetches this shard's logs that a client's request names.
@@ -28,8 +28,8 @@ pub(super) fn for_request(cx: &Context<'_>, view: &RequestView<'_>, version: i16
         }
         let Some(topic) = super::topic_of(cx, &named, version) else { return };
         for partition in named.partitions().take(PARTITIONS_MAX - appends.len()) {
-            if let Some(Place::Leader(slot)) = topic.place(partition.index) {
-                appends.push((slot, partition.records.unwrap_or_default()));
+            if let Some(Place::Leader(log_key)) = topic.place(partition.index) {
+                appends.push((log_key, partition.records.unwrap_or_default()));
             }
         }
     }
@@ -42,8 +42,8 @@ pub(super) fn for_parts(cx: &Context<'_>, parts: &[ProducePart]) {
     let mut appends = Appends::new();
     for ProducePart { to, records, .. } in parts.iter().take(PARTITIONS_MAX) {
         prefetch(&records[..records.len().min(BYTES_MAX)]);
-        if let Some(Place::Leader(slot)) = cx.world.place(*to) {
-            appends.push((slot, records));
+        if let Some(Place::Leader(log_key)) = cx.world.place(*to) {
+            appends.push((log_key, records));
         }
     }
     logs(cx, &appends);
@@ -51,8 +51,9 @@ pub(super) fn for_parts(cx: &Context<'_>, parts: &[ProducePart]) {
 
 fn logs(cx: &Context<'_>, appends: &Appends<'_>) {
     let Some(Ok(first)) = appends.first().map(|(_, it)| BatchHeader::parse(it)) else { return };
-    let logs =
-        appends.iter().filter_map(|(slot, records)| Some((cx.logs.get(*slot)?, records.len())));
+    let logs = appends
+        .iter()
+        .filter_map(|(log_key, records)| Some((cx.logs.get(*log_key)?, records.len())));
     let logs: SmallVec<[_; PARTITIONS_MAX]> = logs.collect();
     for (hosted, _) in &logs {
         prefetch(*hosted);

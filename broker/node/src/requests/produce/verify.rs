@@ -34,8 +34,8 @@ const ABORTABLE_FROM: i16 = 11;
 /// A batch that waits for its transaction to be verified.
 #[derive(Debug)]
 pub struct Unverified {
-    slot: LogKey,
-    of: TopicPartition,
+    log_key: LogKey,
+    topic_partition: TopicPartition,
     waiter: Waiter,
     guard: Guard,
     producer: (i64, i16),
@@ -48,7 +48,7 @@ impl Unverified {
     /// Copies a checked batch, and charges the copy to the shard's account.
     pub(super) fn new(
         cx: &Context<'_>,
-        slot: LogKey,
+        log_key: LogKey,
         incoming: IncomingBatch,
         guard: Guard,
         batch: &Batch<'_>,
@@ -57,8 +57,8 @@ impl Unverified {
         let records = slow::copy(batch);
         let memory = cx.account.charge(Use::Batches, records.len() + size_of::<Unverified>());
         Unverified {
-            slot,
-            of: incoming.to,
+            log_key,
+            topic_partition: incoming.to,
             waiter: incoming.waiter,
             guard,
             producer: (header.producer_id, header.producer_epoch),
@@ -124,8 +124,8 @@ impl Produces {
         let mut waiting = Vec::new();
         let mut producer = None;
         for batch in params.unverified.drain(..) {
-            self.queues.backlog.add(batch.of.topic, batch.memory.bytes());
-            let hosted = cx.logs.get(batch.slot);
+            self.queues.backlog.add(batch.topic_partition.topic, batch.memory.bytes());
+            let hosted = cx.logs.get(batch.log_key);
             let (producer_id, epoch) = batch.producer;
             let known =
                 hosted.and_then(|it| it.partition.verifying(producer_id, epoch, batch.guard));
@@ -136,18 +136,21 @@ impl Produces {
                 pending.waiting.push((batch, owner));
                 continue;
             }
-            if let Some(hosted) = cx.logs.get_mut(batch.slot) {
+            if let Some(hosted) = cx.logs.get_mut(batch.log_key) {
                 hosted.partition.set_verifying(producer_id, epoch, batch.guard, Some(key));
             }
-            asked.insert(batch.of);
+            asked.insert(batch.topic_partition);
             producer = Some(batch.producer);
             waiting.push((batch, owner));
         }
         let Some(producer) = producer else { return };
         let asked = Vec::from_iter(asked);
-        let named = |of: &TopicPartition| {
-            let topic = cx.world.topics.with_id(of.topic);
-            (topic.map_or_else(String::new, |topic| topic.name.name.to_string()), of.index)
+        let named = |topic_partition: &TopicPartition| {
+            let topic = cx.world.topics.with_id(topic_partition.topic);
+            (
+                topic.map_or_else(String::new, |topic| topic.name.name.to_string()),
+                topic_partition.index,
+            )
         };
         let verification = Verification {
             caller: CoordinatorCaller::Produce(key),
@@ -176,30 +179,30 @@ impl Produces {
         };
         assert!(answers.len() == pending.asked.len(), "a code for each partition");
         for (batch, owner) in pending.waiting {
-            self.queues.backlog.remove(batch.of.topic, batch.memory.bytes());
-            let place = pending.asked.binary_search(&batch.of);
+            self.queues.backlog.remove(batch.topic_partition.topic, batch.memory.bytes());
+            let place = pending.asked.binary_search(&batch.topic_partition);
             let mut code = answers[place.expect("the partition was asked about")];
             let (producer_id, epoch) = batch.producer;
-            if code.is_none() && cx.must_settle_first(batch.slot, producer_id, epoch) {
+            if code.is_none() && cx.must_settle_first(batch.log_key, producer_id, epoch) {
                 code = ErrorCode::ConcurrentTransactions;
             }
-            if let Some(hosted) = cx.logs.get_mut(batch.slot) {
+            if let Some(hosted) = cx.logs.get_mut(batch.log_key) {
                 hosted.partition.set_verifying(producer_id, epoch, batch.guard, None);
             }
-            let stage = Stage::Verified(batch.slot, batch.guard);
-            let incoming = IncomingBatch { to: batch.of, waiter: batch.waiter, stage };
+            let stage = Stage::Verified(batch.log_key, batch.guard);
+            let incoming = IncomingBatch { to: batch.topic_partition, waiter: batch.waiter, stage };
             let appended = match code {
                 ErrorCode::None => {
                     let id = Some(Arc::clone(&pending.transactional_id));
                     let mut params = AppendParams::new(owner.on_behalf, owner.version, id);
-                    let place = cx.world.place(batch.of);
+                    let place = cx.world.place(batch.topic_partition);
                     self.append_or_queue(cx, incoming, place, &mut params, Some(&batch.records))
                 }
                 code => {
                     let refusal = refusal_of(code, owner.version);
                     // The log remembers the refused sequence too, but forgets it when it moves.
                     if is_retried_by_producer(refusal.code) {
-                        self.remember_refusal(cx, batch.of, &batch.records);
+                        self.remember_refusal(cx, batch.topic_partition, &batch.records);
                     }
                     Err(refusal)
                 }

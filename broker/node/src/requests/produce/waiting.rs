@@ -88,8 +88,8 @@ pub struct Queues {
 impl Queues {
     /// What the batches of a partition wait for, if any do.
     #[inline]
-    pub fn reason(&self, of: TopicPartition) -> Option<Wait> {
-        self.by_partition.get(&of).map(|queue| queue.reason)
+    pub fn reason(&self, topic_partition: TopicPartition) -> Option<Wait> {
+        self.by_partition.get(&topic_partition).map(|queue| queue.reason)
     }
 
     /// Whether no batch waits.
@@ -112,11 +112,11 @@ impl Queues {
         !self.is_checking && !self.unchecked.is_empty()
     }
 
-    fn insert(&mut self, of: TopicPartition, queue: Queue) {
+    fn insert(&mut self, topic_partition: TopicPartition, queue: Queue) {
         let turns =
             if queue.reason == Wait::Check { &mut self.unchecked } else { &mut self.blocked };
-        turns.push_back(of);
-        self.by_partition.insert(of, queue);
+        turns.push_back(topic_partition);
+        self.by_partition.insert(topic_partition, queue);
     }
 
     /// Gives the next batch to a helper, if one is free.
@@ -124,14 +124,14 @@ impl Queues {
         if self.is_checking {
             return;
         }
-        let Some(&of) = self.unchecked.front() else { return };
-        let hosted = match cx.world.place(of) {
-            Some(Place::Leader(slot)) => cx.logs.get(slot),
+        let Some(&topic_partition) = self.unchecked.front() else { return };
+        let hosted = match cx.world.place(topic_partition) {
+            Some(Place::Leader(log_key)) => cx.logs.get(log_key),
             _ => None,
         };
         let Some(rules) = hosted.map(|it| it.partition.rules) else {
             self.unchecked.pop_front();
-            self.blocked.push_back(of);
+            self.blocked.push_back(topic_partition);
             return;
         };
         let take = |checks| (checks < CHECKS_MAX).then_some(checks + 1);
@@ -140,9 +140,11 @@ impl Queues {
         }
         self.is_checking = true;
         self.unchecked.pop_front();
-        let first =
-            &mut self.by_partition.get_mut(&of).expect("an unchecked partition has a queue").others
-                [0];
+        let first = &mut self
+            .by_partition
+            .get_mut(&topic_partition)
+            .expect("an unchecked partition has a queue")
+            .others[0];
         let records = first.records.clone();
         let now_ms = cx.core.wall_ms();
         let AppendParams { version: produce_version, problems_left: problems_max, .. } =
@@ -154,14 +156,18 @@ impl Queues {
             codecs.allow(allowed);
             let checked = validate::check(Some(&records), context, &mut codecs);
             let stored = checked.map(|batch| slow::copy(&batch));
-            Completion::BatchChecked(CheckedBatch { of, stored, inflated: allowed - codecs.left() })
+            Completion::BatchChecked(CheckedBatch {
+                topic_partition,
+                stored,
+                inflated: allowed - codecs.left(),
+            })
         });
     }
 }
 
-fn name_of(cx: &Context<'_>, of: TopicPartition) -> String {
-    match cx.world.topics.with_id(of.topic) {
-        Some(topic) => format!("the partition {}-{}", topic.name.name, of.index),
+fn name_of(cx: &Context<'_>, topic_partition: TopicPartition) -> String {
+    match cx.world.topics.with_id(topic_partition.topic) {
+        Some(topic) => format!("the partition {}-{}", topic.name.name, topic_partition.index),
         None => "a deleted partition".into(),
     }
 }
@@ -181,29 +187,35 @@ impl Produces {
         records: &[u8],
         reason: Wait,
     ) -> Result<(), ProduceError> {
-        let of = incoming.to;
+        let topic_partition = incoming.to;
         if matches!(incoming.stage, Stage::Received) {
             validate::only_batch(records, params.version)?;
         }
         // A queue grows by doubling, so an entry may take twice its size.
         let bytes = records.len() + 2 * size_of::<Held>();
         let limit = cx.account.limit(Use::Batches);
-        if reason == Wait::Check && !self.queues.backlog.has_share_for(of.topic, bytes, limit) {
-            self.remember_refusal(cx, of, records);
-            cx.refused(Lack::BatchMemory, Fault::Client, &name_of(cx, of));
+        if reason == Wait::Check
+            && !self.queues.backlog.has_share_for(topic_partition.topic, bytes, limit)
+        {
+            self.remember_refusal(cx, topic_partition, records);
+            cx.refused(Lack::BatchMemory, Fault::Client, &name_of(cx, topic_partition));
             let why = "Too many batches are waiting to be decompressed or compressed.";
             return Err(ProduceError::new(ErrorCode::RequestTimedOut, why));
         }
         let since = cx.core.now();
-        if self.queues.reason(of).is_none() {
+        if self.queues.reason(topic_partition).is_none() {
             let queue = Queue { reason, moved_at: since, verified: [].into(), others: [].into() };
-            self.queues.insert(of, queue);
+            self.queues.insert(topic_partition, queue);
         }
         let memory = cx.account.charge(Use::Batches, bytes);
-        self.queues.backlog.add(of.topic, memory.bytes());
+        self.queues.backlog.add(topic_partition.topic, memory.bytes());
         let records = Bytes::copy_from_slice(records);
         let held = Held { incoming, records, params: params.for_later(), since, memory };
-        let queue = self.queues.by_partition.get_mut(&of).expect("the partition has a queue now");
+        let queue = self
+            .queues
+            .by_partition
+            .get_mut(&topic_partition)
+            .expect("the partition has a queue now");
         queue.queue_for(incoming.stage).push_back(held);
         Ok(())
     }
@@ -213,9 +225,9 @@ impl Produces {
         let mut work = TURN_WORK;
         for _ in 0..self.queues.blocked.len().min(PARTITIONS_PER_TURN) {
             if work > 0
-                && let Some(of) = self.queues.blocked.pop_front()
+                && let Some(topic_partition) = self.queues.blocked.pop_front()
             {
-                self.resume_queue(cx, of, &mut work);
+                self.resume_queue(cx, topic_partition, &mut work);
             }
         }
         self.queues.start_check(cx);
@@ -235,14 +247,20 @@ impl Produces {
     }
 
     /// Appends a partition's batches until one has to wait, or the turn's `work` is spent.
-    fn resume_queue(&mut self, cx: &mut Context<'_>, of: TopicPartition, work: &mut u64) {
-        let mut queue = self.queues.by_partition.remove(&of).expect("a listed partition waits");
-        let place = cx.world.place(of);
+    fn resume_queue(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        work: &mut u64,
+    ) {
+        let mut queue =
+            self.queues.by_partition.remove(&topic_partition).expect("a listed partition waits");
+        let place = cx.world.place(topic_partition);
         while let Some(mut held) = queue.pop() {
             if *work == 0 {
                 queue.queue_for(held.incoming.stage).push_front(held);
-                self.queues.by_partition.insert(of, queue);
-                self.queues.blocked.push_back(of);
+                self.queues.by_partition.insert(topic_partition, queue);
+                self.queues.blocked.push_back(topic_partition);
                 return;
             }
             held.params.allowance.work = *work;
@@ -261,9 +279,9 @@ impl Produces {
                     queue.reason = reason;
                     queue.queue_for(held.incoming.stage).push_front(held);
                     return if cx.core.now() < queue.moved_at + STANDSTILL_MAX {
-                        self.queues.insert(of, queue)
+                        self.queues.insert(topic_partition, queue)
                     } else {
-                        self.give_up(cx, of, queue)
+                        self.give_up(cx, topic_partition, queue)
                     };
                 }
             };
@@ -274,10 +292,10 @@ impl Produces {
     }
 
     /// Refuses all batches of a queue together, so that none of them overtakes another.
-    fn give_up(&mut self, cx: &mut Context<'_>, of: TopicPartition, mut queue: Queue) {
-        cx.refused(Lack::DiskTime, Fault::Broker, &name_of(cx, of));
+    fn give_up(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, mut queue: Queue) {
+        cx.refused(Lack::DiskTime, Fault::Broker, &name_of(cx, topic_partition));
         while let Some(held) = queue.pop() {
-            self.remember_refusal(cx, of, &held.records);
+            self.remember_refusal(cx, topic_partition, &held.records);
             self.finish(
                 cx,
                 held,
@@ -296,11 +314,12 @@ impl Produces {
 
     /// Takes a helper's verdict on a batch. Its queue goes on at the end of the turn.
     pub fn batch_checked(&mut self, cx: &mut Context<'_>, checked: CheckedBatch) {
-        let CheckedBatch { of, stored, inflated } = checked;
+        let CheckedBatch { topic_partition, stored, inflated } = checked;
         cx.shared.pressure.checks.fetch_sub(1, Relaxed);
         self.queues.is_checking = false;
-        self.queues.blocked.push_front(of);
-        let queue = self.queues.by_partition.get_mut(&of).expect("the batch has waited");
+        self.queues.blocked.push_front(topic_partition);
+        let queue =
+            self.queues.by_partition.get_mut(&topic_partition).expect("the batch has waited");
         queue.moved_at = cx.core.now();
         let mut held = queue.others.pop_front().expect("the batch has waited");
         held.params.allowance.count(inflated);
@@ -317,10 +336,10 @@ impl Produces {
     /// What the partitions' batches wait for.
     pub fn waits(&self, cx: &Context<'_>) -> Vec<Waiting> {
         let mut list = Vec::new();
-        for (of, queue) in &self.queues.by_partition {
+        for (topic_partition, queue) in &self.queues.by_partition {
             if let Some(first) = queue.verified.front().or(queue.others.front()) {
                 let waited = cx.core.now() - first.since;
-                waits::tally(&mut list, queue.reason, waited, || name_of(cx, *of));
+                waits::tally(&mut list, queue.reason, waited, || name_of(cx, *topic_partition));
             }
         }
         list

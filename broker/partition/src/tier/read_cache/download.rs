@@ -16,7 +16,7 @@ use crate::tier::manifest::{self, Manifest, RemoteSegment};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ItemId {
     /// Its partition.
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// A hash of its segment's name.
     segment: u64,
     /// The base offset of a chunk, or `None` for the index.
@@ -24,9 +24,9 @@ pub struct ItemId {
 }
 
 impl ItemId {
-    pub(super) fn index(of: TopicPartition, segment: &RemoteSegment) -> ItemId {
+    pub(super) fn index(topic_partition: TopicPartition, segment: &RemoteSegment) -> ItemId {
         let segment = twox_hash::XxHash3_64::oneshot(segment.name.as_bytes());
-        ItemId { of, segment, chunk: None }
+        ItemId { topic_partition, segment, chunk: None }
     }
 
     /// The id of the chunk that begins at `offset` in the same segment.

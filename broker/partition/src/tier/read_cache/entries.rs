@@ -168,8 +168,8 @@ impl<S> Entries<S> {
         match &entry.state {
             State::Index(_) | State::Chunk(_) => Ok(entry),
             State::Failed(fault) => Err(Miss::Failed(fault.clone())),
-            State::Queued(_) if !self.urgent.contains_key(&id.of) => {
-                self.urgent.insert(id.of, id);
+            State::Queued(_) if !self.urgent.contains_key(&id.topic_partition) => {
+                self.urgent.insert(id.topic_partition, id);
                 self.demanded.push_back(id);
                 Err(Miss::Loading)
             }
@@ -192,12 +192,12 @@ impl<S> Entries<S> {
     }
 
     fn is_urgent(&self, id: ItemId) -> bool {
-        self.urgent.get(&id.of) == Some(&id)
+        self.urgent.get(&id.topic_partition) == Some(&id)
     }
 
     fn end_urgency(&mut self, id: ItemId) {
         if self.is_urgent(id) {
-            self.urgent.remove(&id.of);
+            self.urgent.remove(&id.topic_partition);
         }
     }
 
@@ -256,10 +256,15 @@ impl<S> Entries<S> {
         download
     }
 
-    pub fn ended(&mut self, now_ms: i64, of: &Download, result: Result<Content<S>, Fault>) -> bool {
+    pub fn ended(
+        &mut self,
+        now_ms: i64,
+        download: &Download,
+        result: Result<Content<S>, Fault>,
+    ) -> bool {
         self.requests -= 1;
-        self.in_flight_bytes -= of.bytes();
-        let mut entry = self.all.remove(&of.id).expect("an entry stays during its download");
+        self.in_flight_bytes -= download.bytes();
+        let mut entry = self.all.remove(&download.id).expect("an entry stays during its download");
         let is_awaited = entry.is_awaited;
         self.chunks.bytes -= entry.weight;
         let kept_ms = match &result {
@@ -283,11 +288,11 @@ impl<S> Entries<S> {
             Err(fault) => (0, State::Failed(fault)),
         };
         if !matches!(entry.state, State::Failed(_)) {
-            let list = self.list(of.id);
-            list.order.insert((entry.kept_until_ms, of.id));
+            let list = self.list(download.id);
+            list.order.insert((entry.kept_until_ms, download.id));
             list.bytes += entry.weight;
         }
-        self.all.insert(of.id, entry);
+        self.all.insert(download.id, entry);
         is_awaited
     }
 
@@ -307,7 +312,7 @@ impl<S> Entries<S> {
         for id in over {
             let entry = &self.all[&id];
             if entry.is_awaited && matches!(entry.state, State::Failed(_) | State::Queued(_)) {
-                retries.push(id.of);
+                retries.push(id.topic_partition);
             }
             self.remove(id);
         }

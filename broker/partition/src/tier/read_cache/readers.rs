@@ -40,31 +40,34 @@ impl Readers {
     pub fn note(
         &mut self,
         now_ms: i64,
-        of: TopicPartition,
+        topic_partition: TopicPartition,
         offsets: Range<i64>,
         bytes: usize,
         shared_bytes: usize,
     ) -> usize {
-        let next = self.all.range((of, offsets.start)..=(of, i64::MAX)).next();
+        let next =
+            self.all.range((topic_partition, offsets.start)..=(topic_partition, i64::MAX)).next();
         let known = next.filter(|(_, it)| it.from <= offsets.start).map(|(key, _)| *key);
-        let earlier_bytes = match known.and_then(|(of, offset)| self.remove(of, offset)) {
+        let earlier_bytes = match known
+            .and_then(|(topic_partition, offset)| self.remove(topic_partition, offset))
+        {
             Some(it) if it.from < offsets.start => it.earlier_bytes.saturating_add(it.last_bytes),
             Some(it) => it.earlier_bytes,
             None if bytes == 0 || self.all.len() >= READERS_MAX => return 0,
             None => 0,
         };
-        self.remove(of, offsets.end);
+        self.remove(topic_partition, offsets.end);
         let reader =
             Reader { from: offsets.start, earlier_bytes, last_bytes: bytes, used_ms: now_ms };
-        self.all.insert((of, offsets.end), reader);
+        self.all.insert((topic_partition, offsets.end), reader);
         self.sequential += usize::from(earlier_bytes > 0);
         let share = shared_bytes / self.sequential.max(1);
         earlier_bytes.saturating_mul(AHEAD_FACTOR).min(AHEAD_BYTES_MAX).min(share)
     }
 
-    fn remove(&mut self, of: TopicPartition, offset: i64) -> Option<Reader> {
+    fn remove(&mut self, topic_partition: TopicPartition, offset: i64) -> Option<Reader> {
         self.all
-            .remove(&(of, offset))
+            .remove(&(topic_partition, offset))
             .inspect(|it| self.sequential -= usize::from(it.earlier_bytes > 0))
     }
 

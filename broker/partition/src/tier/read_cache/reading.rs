@@ -27,7 +27,7 @@ const REPORT_INTERVAL_MS: i64 = 30_000;
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
     /// Its partition.
-    pub of: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The keys of its objects.
     pub keys: &'a Keys,
     /// Its manifest. No read may begin below the manifest's log start offset.
@@ -126,16 +126,23 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
     }
 
     /// Takes the result of a download. Returns whether a reader of its partition has waited for it.
-    pub fn ended(&mut self, now_ms: i64, of: &Download, result: Result<Content<S>, Fault>) -> bool {
+    pub fn ended(
+        &mut self,
+        now_ms: i64,
+        download: &Download,
+        result: Result<Content<S>, Fault>,
+    ) -> bool {
         match result {
-            Ok(_) => drop(self.damaged.remove(&of.id)),
+            Ok(_) => drop(self.damaged.remove(&download.id)),
             Err(Fault::Damaged) if self.damaged.len() < DAMAGED_MAX => {
-                self.damaged
-                    .insert(of.id, Damage { key: of.key.clone(), end_offset: of.offsets.end });
+                self.damaged.insert(
+                    download.id,
+                    Damage { key: download.key.clone(), end_offset: download.offsets.end },
+                );
             }
             Err(_) => {}
         }
-        self.entries.ended(now_ms, of, result)
+        self.entries.ended(now_ms, download, result)
     }
 
     /// The keys of the objects whose last download has found damage. A key may be repeated.
@@ -145,7 +152,7 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
 
     /// Forgets the damage that lies below the log start offset of its partition.
     pub fn forget_damage_below(&mut self, log_start: impl Fn(TopicPartition) -> i64) {
-        self.damaged.retain(|id, damage| damage.end_offset > log_start(id.of));
+        self.damaged.retain(|id, damage| damage.end_offset > log_start(id.topic_partition));
     }
 
     /// Whether a request that has failed now deserves a log line.
@@ -169,7 +176,7 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         source: &Source<'_>,
         segment: &RemoteSegment,
     ) -> Result<Arc<RemoteIndex>, Miss> {
-        let id = ItemId::index(source.of, segment);
+        let id = ItemId::index(source.topic_partition, segment);
         let now_ms = source.now_ms;
         self.entries.expect(now_ms, id, || Download::of_index(id, source.keys, segment));
         let State::Index(index) = &self.entries.demand(now_ms, id)?.state else {
@@ -187,7 +194,8 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         index: &RemoteIndex,
         number: usize,
     ) -> ItemId {
-        let id = ItemId::index(source.of, segment).chunk_at(index.chunks[number].base_offset);
+        let id = ItemId::index(source.topic_partition, segment)
+            .chunk_at(index.chunks[number].base_offset);
         let plan = || Download::of_chunk(id, source.keys, &segment.name, index, number);
         self.entries.expect(source.now_ms, id, plan);
         id
@@ -221,8 +229,13 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
             let read = from..records.next_offset;
             // The other half of the memory is for the chunks that readers wait for.
             let shared_bytes = self.entries.limits.chunk_bytes / 2;
-            let ahead_bytes =
-                self.readers.note(source.now_ms, source.of, read, records.bytes, shared_bytes);
+            let ahead_bytes = self.readers.note(
+                source.now_ms,
+                source.topic_partition,
+                read,
+                records.bytes,
+                shared_bytes,
+            );
             self.read_ahead(source, records.next_offset, ahead_bytes);
         }
         records.aborted.sort_by_key(|txn| txn.last_offset);
@@ -242,8 +255,9 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         while records.next_offset < upto.min(source.local_start) {
             let from = records.next_offset;
             let segment = source.segments(records.next_offset).next();
-            let known =
-                segment.and_then(|it| self.entries.chunk_for(ItemId::index(source.of, it), from));
+            let known = segment.and_then(|it| {
+                self.entries.chunk_for(ItemId::index(source.topic_partition, it), from)
+            });
             let entry = known.and_then(|id| self.entries.get(id));
             if records.bytes > 0 && !entry.is_some_and(|it| matches!(it.state, State::Chunk(_))) {
                 break;
@@ -281,7 +295,7 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
             if bytes == 0 {
                 return;
             }
-            let id = ItemId::index(source.of, segment);
+            let id = ItemId::index(source.topic_partition, segment);
             self.entries.expect(source.now_ms, id, || Download::of_index(id, source.keys, segment));
             let Some(State::Index(index)) = self.entries.get(id).map(|entry| &entry.state) else {
                 bytes = bytes.saturating_sub(segment.bytes as usize);

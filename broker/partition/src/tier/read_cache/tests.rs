@@ -134,9 +134,9 @@ impl World {
 
     fn ask<T>(&mut self, index: i32, ask: impl Fn(&mut Cache<Vec<u8>>, &Source<'_>) -> T) -> T {
         let World { keys, manifest, local_start, now_ms, cache, .. } = self;
-        let of = TopicPartition { topic: Uuid::ZERO, index };
+        let topic_partition = TopicPartition { topic: Uuid::ZERO, index };
         let local_start = *local_start;
-        ask(cache, &Source { of, keys, manifest, local_start, now_ms: *now_ms })
+        ask(cache, &Source { topic_partition, keys, manifest, local_start, now_ms: *now_ms })
     }
 
     /// Repeats a question about partition 0 until no download is missing.
