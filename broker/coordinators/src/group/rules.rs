@@ -90,9 +90,9 @@ pub(super) fn may_see_all(
 
 /// An assignment as the description of a group shows it. Topics that are gone are left out.
 pub(super) fn described_assignment(partitions: &Partitions, topics: &dyn TopicsView) -> Assignment {
-    let of_topic = |(id, topic_partition): (&Uuid, &BTreeSet<i32>)| {
+    let of_topic = |(id, indexes): (&Uuid, &BTreeSet<i32>)| {
         let (name, _) = topics.with_id(*id)?;
-        let partitions = topic_partition.iter().copied().collect();
+        let partitions = indexes.iter().copied().collect();
         Some(TopicPartitions { topic_id: *id, topic_name: name.to_string(), partitions })
     };
     Assignment { topic_partitions: partitions.iter().filter_map(of_topic).collect() }

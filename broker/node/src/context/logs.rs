@@ -153,7 +153,7 @@ pub struct DirSums {
     pub dependent_bytes: [u64; 2],
 }
 
-/// The table of open logs. A log's key in it is called its key.
+/// The table of open logs.
 #[derive(Default)]
 pub struct Logs {
     hosted: Slab<LogKey, Hosted>,
@@ -190,7 +190,7 @@ impl Logs {
         self.hosted.get_mut(log_key)
     }
 
-    /// Whether a segment was deleted or compacted, or its log has left the key.
+    /// Whether a segment was deleted or compacted, or its log has left the table.
     pub fn is_retired(&self, Segment { log_key, file }: Segment) -> bool {
         self.get(log_key).is_none_or(|hosted| hosted.partition.log.is_retired(file))
     }

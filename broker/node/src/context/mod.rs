@@ -253,10 +253,7 @@ impl<'a> Context<'a> {
     pub fn verify_transaction(&mut self, verification: Verification) {
         let topic_partition =
             self.world.coordinator_of(Kind::Transactions, &verification.transactional_id);
-        if let Some(broker) = topic_partition
-            .ok()
-            .and_then(|topic_partition| self.world.remote_leader(topic_partition))
-        {
+        if let Some(broker) = topic_partition.ok().and_then(|it| self.world.remote_leader(it)) {
             return self.emit(Event::SendVerification(broker, verification));
         }
         let Verification { caller, transactional_id, producer, partitions, add } = verification;
@@ -278,7 +275,7 @@ impl<'a> Context<'a> {
         is_open
     }
 
-    /// Sends a request to the coordinator of partition `topic_partition`, on whichever shard it
+    /// Sends a request to the coordinator of `topic_partition`, on whichever shard it
     /// runs. `caller` gets the response, or the error if `topic_partition` is one.
     pub fn call_coordinator(
         &mut self,
@@ -286,10 +283,7 @@ impl<'a> Context<'a> {
         topic_partition: Result<TopicPartition, ErrorCode>,
         subrequest: CoordinatorRequest,
     ) {
-        let shard = match topic_partition
-            .ok()
-            .and_then(|topic_partition| self.world.place(topic_partition))
-        {
+        let shard = match topic_partition.ok().and_then(|it| self.world.place(it)) {
             Some(Place::OtherShard(shard)) => shard,
             _ => self.world.shard,
         };

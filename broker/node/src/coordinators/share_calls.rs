@@ -107,10 +107,7 @@ impl ShareStateCalls {
         if topic_partition.is_err() {
             self.create_topic(cx);
         }
-        match topic_partition
-            .ok()
-            .and_then(|topic_partition| cx.world.remote_leader(topic_partition))
-        {
+        match topic_partition.ok().and_then(|it| cx.world.remote_leader(it)) {
             Some(broker) => {
                 let expires_at = if is_ordered(&request) {
                     expires_at.min(cx.core.now() + ORDERED_WAIT)

@@ -278,7 +278,7 @@ pub enum Message {
     Subrequests { request: PartitionCallKey, entries: Vec<RequestEntry> },
     /// The answers to [`Message::Subrequests`], in any order.
     Answers { request: PartitionCallKey, answers: Vec<Answered> },
-    /// A request to the coordinator of partition `topic_partition`, which answers with
+    /// A request to the coordinator of `topic_partition`, which answers with
     /// [`Message::Coordinated`].
     Coordinate {
         caller: CoordinatorCaller,

@@ -39,7 +39,7 @@ struct Refused {
 pub struct EarlyProducers(HashMap<(TopicPartition, i64), Refused>);
 
 impl EarlyProducers {
-    /// Notes that the log of partition `topic_partition` refused the batch with this header.
+    /// Notes that the log of `topic_partition` refused the batch with this header.
     pub fn refused(&mut self, topic_partition: TopicPartition, header: &BatchHeader, now_ms: i64) {
         if header.producer_id >= 0 {
             let epoch = header.producer_epoch;

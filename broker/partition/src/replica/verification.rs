@@ -283,7 +283,7 @@ mod tests {
             let guard = table.begin(&header(id, 0, 0), OWN).expect("room");
             table.set_in_flight(id, 0, guard, key.filter(|_| id != 9));
         }
-        let guard = table.begin(&header(1 << 40, 0, 0), OWN).expect("9 was not being in_flight");
+        let guard = table.begin(&header(1 << 40, 0, 0), OWN).expect("9 had no request in flight");
         table.set_in_flight(1 << 40, 0, guard, key);
         assert_eq!(table.begin(&header(1 << 41, 0, 0), OWN), None);
         assert!(table.begin(&header(8, 0, 0), OWN).is_some(), "it is there already");

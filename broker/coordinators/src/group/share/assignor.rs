@@ -41,23 +41,20 @@ pub(super) fn assign(topics: &Assignable<'_>, members: &[Subscriber<'_>]) -> Vec
     }
     let mut pools: Vec<(Vec<TopicPartition>, Vec<usize>)> = subscribers
         .into_iter()
-        .map(|(name, topic_partition)| (topics[name].clone(), topic_partition))
+        .map(|(name, subscribed)| (topics[name].clone(), subscribed))
         .collect();
-    if !pools.is_empty()
-        && pools.iter().all(|(_, topic_partition)| topic_partition.len() == members.len())
-    {
+    if !pools.is_empty() && pools.iter().all(|(_, subscribed)| subscribed.len() == members.len()) {
         let mut all: Vec<TopicPartition> = pools.into_iter().flat_map(|(it, _)| it).collect();
         all.sort_unstable();
         pools = vec![(all, (0..members.len()).collect())];
     }
     let mut targets = vec![Partitions::new(); members.len()];
     let mut loads = vec![0; members.len()];
-    for (pool, mut topic_partition) in pools {
+    for (pool, mut subscribed) in pools {
         // Leftover partitions go to the members that have got the fewest from other pools.
-        topic_partition.sort_by_key(|at| loads[*at]);
-        let previous: Vec<_> =
-            topic_partition.iter().map(|at| positions(&pool, members[*at])).collect();
-        for (at, share) in topic_partition.into_iter().zip(divide(pool.len(), previous)) {
+        subscribed.sort_by_key(|at| loads[*at]);
+        let previous: Vec<_> = subscribed.iter().map(|at| positions(&pool, members[*at])).collect();
+        for (at, share) in subscribed.into_iter().zip(divide(pool.len(), previous)) {
             loads[at] += share.len();
             for TopicPartition { topic, index } in share.into_iter().map(|position| pool[position])
             {

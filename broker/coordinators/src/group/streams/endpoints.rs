@@ -80,9 +80,9 @@ impl StreamsGroup {
 }
 
 fn listed(partitions: Partitions<'_>) -> Vec<TopicPartition> {
-    let of_topic = |(topic, topic_partition): (&str, BTreeSet<i32>)| TopicPartition {
+    let of_topic = |(topic, indexes): (&str, BTreeSet<i32>)| TopicPartition {
         topic: topic.to_owned(),
-        partitions: topic_partition.into_iter().collect(),
+        partitions: indexes.into_iter().collect(),
     };
     partitions.into_iter().map(of_topic).collect()
 }

@@ -275,8 +275,8 @@ impl<M: Memory> Replica<'_, M> {
         let named = BTreeSet::from_iter(manifest.names());
         let epoch = self.tier.role.leader_epoch;
         let folders = entries.iter().filter_map(|entry| layout::parse_folder(entry));
-        let orphans = folders
-            .filter(|(name, topic_partition)| *topic_partition <= epoch && !named.contains(name));
+        let orphans =
+            folders.filter(|(name, its_epoch)| *its_epoch <= epoch && !named.contains(name));
         // Without this report, a loss would show only when somebody needs the records. By then the
         // bucket may have dropped their old versions.
         let missing = manifest.names_missing_in(entries).take(MISSING_KEYS_MAX);
