@@ -110,7 +110,9 @@ impl<C: Chunk> Tail<C> {
 
     /// Returns the last chunk, and prefetches its descriptor into the CPU cache.
     pub fn prefetch_last(&self) -> Option<&C> {
-        self.chunks.back().inspect(|last| C::prefetch(*last)).map(|last| &last.chunk)
+        let last = self.chunks.back()?;
+        C::prefetch(last);
+        Some(&last.chunk)
     }
 
     /// Where the next append goes.

@@ -695,7 +695,9 @@ impl<M: Memory> Partition<M> {
     /// Deletes the segments that have expired at wall clock time `now_ms`, on a leader or a
     /// follower. Waiting fetches are woken, because their offset may be gone.
     pub fn apply_retention(&mut self, now_ms: i64, out: &mut Advanced) -> Option<Expired> {
-        self.log.apply_retention(now_ms, self.high_watermark).inspect(|_| self.wake_all(out))
+        let expired = self.log.apply_retention(now_ms, self.high_watermark)?;
+        self.wake_all(out);
+        Some(expired)
     }
 
     /// Deletes every record below `before`, where -1 means the high watermark. Returns the new log

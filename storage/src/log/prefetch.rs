@@ -37,7 +37,9 @@ impl<M: Memory> Log<M> {
                 Self::hint(segment.writer.as_ref().and_then(|writer| writer.marks.back()));
             }
             Prefetch::Entries(producer_id) => {
-                tail.prefetch_last().inspect(|chunk| chunk.prefetch_end(0));
+                if let Some(chunk) = tail.prefetch_last() {
+                    chunk.prefetch_end(0);
+                }
                 if let Some((offset, time)) = segment.loaded().map(|indexes| indexes.ends()) {
                     Self::hint(offset);
                     Self::hint(time);
@@ -45,7 +47,9 @@ impl<M: Memory> Log<M> {
                 Self::hint(self.producers.get(producer_id));
             }
             Prefetch::Room(bytes) => {
-                tail.prefetch_last().inspect(|chunk| chunk.prefetch_end(bytes));
+                if let Some(chunk) = tail.prefetch_last() {
+                    chunk.prefetch_end(bytes);
+                }
             }
         }
     }

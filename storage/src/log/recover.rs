@@ -244,7 +244,9 @@ impl<'a> Attempt<'a> {
             if let Ok(mut table) = ProducerTable::decode_snapshot(&bytes, self.config.producers_max)
             {
                 let history = self.look_back.history.filter(|it| it.is_of(offset, &bytes));
-                history.inspect(|history| table.remember(history));
+                if let Some(history) = &history {
+                    table.remember(history);
+                }
                 self.has_history = history.is_some();
                 self.producers = table;
                 self.producers_from = offset;

@@ -186,15 +186,21 @@ impl Throttles {
         let &Request { conn, sequence, api, version, .. } = request;
         let Some(metered) = self.connections.get_mut(&conn) else { return false };
         let took = measured.begun.map(|begun| cx.core.read_clock().duration_since(begun));
-        let worked =
-            |took: Duration| metered.meter.worked(cx.core.steady_ms(), took.as_nanos() as u64);
-        // A fetch was judged before it read, so its time counts only for later requests.
-        let for_time = took.and_then(worked).filter(|_| !is_fetch(api));
-        let throttle = measured.throttle.max(for_time);
+        let mut throttle = measured.throttle;
+        if let Some(took) = took {
+            let for_time = metered.meter.worked(cx.core.steady_ms(), took.as_nanos() as u64);
+            // A fetch was judged before it read, so its time counts only for later requests.
+            if !is_fetch(api) {
+                throttle = throttle.max(for_time);
+            }
+        }
         if throttle.is_some() || is_fetch(api) || is_forwarded(api) {
             metered.pending.push(Pending { sequence, api, version, throttle });
         }
-        throttle.inspect(|throttle| self.hold(cx, conn, *throttle)).is_some()
+        if let Some(throttle) = throttle {
+            self.hold(cx, conn, throttle);
+        }
+        throttle.is_some()
     }
 
     /// Counts the reply to request `sequence`, and writes the throttle time into it. The throttle
@@ -225,7 +231,9 @@ impl Throttles {
         }
         let Some(throttle) = throttle else { return };
         cx.counters.throttled(throttle);
-        if !std::mem::replace(&mut metered.is_logged, true) && cx.log_limiter.allow() {
+        let is_first = !metered.is_logged;
+        metered.is_logged = true;
+        if is_first && cx.log_limiter.allow() {
             let cut = |name: &str| name.chars().take(200).collect::<String>();
             let user = cut(&metered.client.0);
             let client_id = cut(&metered.client.1);

@@ -226,9 +226,13 @@ impl Logs {
     pub fn prefetch_ahead<'a>(&self, next: impl Iterator<Item = &'a LogKey>) {
         let mut ahead = next.step_by(2).skip(1).map(|log_key| self.get(*log_key));
         for step in [Prefetch::Tail, Prefetch::Segment] {
-            ahead.next().flatten().inspect(|hosted| hosted.partition.log.prefetch(step));
+            if let Some(hosted) = ahead.next().flatten() {
+                hosted.partition.log.prefetch(step);
+            }
         }
-        ahead.next().flatten().inspect(|hosted| prefetch(*hosted));
+        if let Some(hosted) = ahead.next().flatten() {
+            prefetch(hosted);
+        }
     }
 
     /// Marks a log for the commit at the end of the turn.
@@ -247,8 +251,9 @@ impl Logs {
         let log_key = self.dirty.pop()?;
         if let Some(hosted) = self.hosted.get_mut(log_key) {
             hosted.listed = false;
-            let recount = |sum: &mut u64, part: &mut u64, now| {
-                *sum = *sum + now - std::mem::replace(part, now)
+            let recount = |sum: &mut u64, part: &mut u64, now: u64| {
+                *sum = *sum + now - *part;
+                *part = now;
             };
             let log = &hosted.partition.log;
             let sums = &mut self.by_dir[hosted.dir];

@@ -104,8 +104,12 @@ impl DiskWriter {
         let dir = cx.logs.dir_of(log_key);
         let growth = cx.log_dir(log_key).growth;
         let preallocates = growth != Growth::ByWrites && may_preallocate(cx, log_key, &op);
-        if !preallocates && !skip_preallocation(&mut op.kind) {
-            return self.log_done(cx, log_key, op.id, Ok(0));
+        if !preallocates {
+            match &mut op.kind {
+                DiskKind::Create { size, .. } => *size = 0,
+                DiskKind::Allocate { .. } => return self.log_done(cx, log_key, op.id, Ok(0)),
+                _ => {}
+            }
         }
         let begun = cx.counters.disk_begun(kind_of(&op.kind), cx.core.read_clock());
         let charge = match (&op.kind, queue) {
@@ -355,14 +359,6 @@ pub fn note_end(
     if let Some(ticket) = ticket {
         cx.end_ticket(ticket, bytes.unwrap_or(0));
     }
-}
-
-/// Removes the preallocation from an operation; returns whether any work remains.
-fn skip_preallocation(kind: &mut DiskKind<LogWrite>) -> bool {
-    if let DiskKind::Create { size, .. } = kind {
-        *size = 0;
-    }
-    !matches!(kind, DiskKind::Allocate { .. })
 }
 
 fn kind_of(kind: &DiskKind<LogWrite>) -> DiskKindOf {

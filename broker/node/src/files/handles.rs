@@ -51,7 +51,9 @@ impl Handles {
 
     /// Keeps a handle for reading; the oldest makes room for it.
     pub fn keep_reader(&mut self, now: Instant, segment: Segment, file: File) {
-        while self.opened.len() >= self.budget / PER_LOG && self.close_oldest_reader() {}
+        while self.opened.len() >= self.budget / PER_LOG && !self.opened.is_empty() {
+            self.close_oldest_reader();
+        }
         if self.reading.insert(segment, file).is_none() {
             self.opened.push_back((now, segment));
         }
@@ -85,7 +87,9 @@ impl Handles {
         }
     }
 
-    fn close_oldest_reader(&mut self) -> bool {
-        self.opened.pop_front().map(|(_, segment)| self.reading.remove(&segment)).is_some()
+    fn close_oldest_reader(&mut self) {
+        if let Some((_, segment)) = self.opened.pop_front() {
+            self.reading.remove(&segment);
+        }
     }
 }

@@ -125,9 +125,10 @@ impl Publisher {
         }
         let unsettled = DirIndex::all(dirs.len()).filter(|dir| !is_settled(dir));
         if self.is_applying && unsettled.clone().all(|dir| dirs[dir].is_down()) {
-            let new = unsettled.filter(|dir| self.lagging.insert(*dir));
-            for dir in new {
-                dirs[dir].set_lagging(true);
+            for dir in unsettled {
+                if self.lagging.insert(dir) {
+                    dirs[dir].set_lagging(true);
+                }
             }
             self.is_applying = false;
             cx.shared.cluster.post(MembershipMessage::DeltaApplied);

@@ -139,7 +139,9 @@ impl Janitor {
         match &mut self.in_flight {
             None => {}
             Some(Step::DeleteSegments(count @ ..DELETIONS_MAX)) => {
-                return self.round.as_mut()?.next_deletion().inspect(|_| *count += 1);
+                let deletion = self.round.as_mut()?.next_deletion()?;
+                *count += 1;
+                return Some(deletion);
             }
             Some(_) => return None,
         }

@@ -177,7 +177,11 @@ impl<T: LogTable> Room<T> {
     /// Has logs store what they have pinned before `sequence`, for at most `count` pins.
     #[inline]
     pub fn demand(&mut self, logs: &mut T, sequence: u64, count: usize) {
-        std::iter::from_fn(|| self.demand_next(logs, sequence)).take(count).for_each(drop);
+        for _ in 0..count {
+            if self.demand_next(logs, sequence).is_none() {
+                break;
+            }
+        }
     }
 
     /// The bytes that depend on this journal.

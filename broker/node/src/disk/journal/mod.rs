@@ -91,7 +91,11 @@ impl Journals {
 
     /// Writes what was offered, unless it has to wait. Returns whether anything was done.
     pub fn write(&mut self, cx: &mut Context<'_>) -> bool {
-        self.each().fold(false, |has_written, journal| journal.write(cx) | has_written)
+        let mut has_written = false;
+        for journal in self.each() {
+            has_written |= journal.write(cx);
+        }
+        has_written
     }
 
     /// An operation of a journal on the ring has ended.

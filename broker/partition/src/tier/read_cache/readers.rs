@@ -66,9 +66,9 @@ impl Readers {
     }
 
     fn remove(&mut self, topic_partition: TopicPartition, offset: i64) -> Option<Reader> {
-        self.all
-            .remove(&(topic_partition, offset))
-            .inspect(|it| self.sequential -= usize::from(it.earlier_bytes > 0))
+        let reader = self.all.remove(&(topic_partition, offset))?;
+        self.sequential -= usize::from(reader.earlier_bytes > 0);
+        Some(reader)
     }
 
     pub fn expire(&mut self, now_ms: i64) {
