@@ -73,7 +73,7 @@ pub(crate) fn connect<M: Send>(shards: usize, lane_messages: usize) -> Vec<Bus<M
     for from in 0..shards {
         for to in 0..shards {
             let ends = (from != to).then(|| lane(lane_messages));
-            let (sender, receiver) = ends.map_or((None, None), |(s, r)| (Some(s), Some(r)));
+            let (sender, receiver) = ends.unzip();
             buses[from].out.push(sender);
             buses[to].into.push(receiver);
         }
@@ -159,7 +159,7 @@ impl<M: Send> Bus<M> {
             let peer = &self.peers[to.index()];
             let asleep = peer.sleeping.load(Ordering::Relaxed)
                 && peer.sleeping.swap(false, Ordering::AcqRel);
-            if let (true, Some(descriptor)) = (asleep, peer.ring.get()) {
+            if asleep && let Some(descriptor) = peer.ring.get() {
                 ring(descriptor.as_raw_fd());
             }
         }

@@ -142,12 +142,9 @@ fn answer(
             rack: broker.rack,
         })
         .collect();
-    let all = match &body.topics {
-        None => true,
-        Some(topics) => to.version == 0 && topics.is_empty(),
-    };
-    let mut topics: Vec<_> = match (&body.topics, all) {
-        (Some(topics), false) => {
+    // Null asks for all topics. In v0, an empty list does.
+    let mut topics: Vec<_> = match &body.topics {
+        Some(topics) if to.version != 0 || !topics.is_empty() => {
             // List each topic only once, so that a small request cannot cause a huge response.
             let mut seen = HashSet::with_capacity(topics.len());
             let fresh = topics.iter().filter(|asked| {

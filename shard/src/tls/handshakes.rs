@@ -103,7 +103,9 @@ impl<C: Copy + Send + 'static> Handshakes<C> {
 
     /// The next connection whose handshake should have ended by `now`.
     pub(crate) fn take_due(&mut self, now: Instant) -> Option<C> {
-        self.next_deadline().filter(|at| *at <= now)?;
+        if self.next_deadline()? > now {
+            return None;
+        }
         self.deadlines.pop_front().map(|(_, conn)| conn)
     }
 

@@ -17,7 +17,7 @@ impl<M: Memory> Log<M> {
         let Pending { id, file, purpose } = self.pending.swap_remove(at);
         if self.failure.is_some() {
             let is_flush = matches!(purpose, Purpose::Sync { .. } | Purpose::SealSync);
-            if let (true, Err(error)) = (is_flush, done.result) {
+            if is_flush && let Err(error) = done.result {
                 self.flush_failed(file, error);
             }
             return;
@@ -33,7 +33,7 @@ impl<M: Memory> Log<M> {
 
     pub(super) fn flush_failed(&mut self, file: FileId, error: DiskError) {
         let is_known = self.failure.is_some_and(|failure| failure.is_flush());
-        if let (false, Some(index)) = (is_known, self.segment_index(file)) {
+        if !is_known && let Some(index) = self.segment_index(file) {
             let base_offset = self.segments[index].base_offset;
             self.failure = Some(Failure { operation: FailedOperation::Flush, base_offset, error });
         }

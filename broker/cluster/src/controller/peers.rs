@@ -95,9 +95,11 @@ impl Peers {
             self.refusal = None;
         }
         link.set_destination(core, self.leader.clone().filter(|_| node.quorum.has_live_leader()));
-        let (true, Some(request)) = (link.poll(core, resolver, request.is_some()), request) else {
+        let is_ready = link.poll(core, resolver, request.is_some());
+        if !is_ready {
             return;
-        };
+        }
+        let Some(request) = request else { return };
         match request {
             OwnRequest::Register(it) => {
                 link.send(core, &controller_registration::API, timeout, |_| it)

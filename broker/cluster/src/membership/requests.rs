@@ -62,9 +62,11 @@ impl Requests {
         let waiting = kinds.into_iter().filter(|(_, is_empty)| !is_empty).map(|(api, _)| api);
         let next = waiting.min_by_key(|api| (api.key <= self.last_api, api.key));
         // The link stays connected when idle, because the process may run out of descriptors.
-        let (true, Some(api)) = (self.link.poll(core, resolver, true), next) else {
+        let is_ready = self.link.poll(core, resolver, true);
+        if !is_ready {
             return;
-        };
+        }
+        let Some(api) = next else { return };
         self.last_api = api.key;
         match *api {
             alter_partition::API => self.link.send(core, api, TIMEOUT, |version| {

@@ -71,9 +71,8 @@ impl Surveyor {
         if is_due && self.turn.is_none_or(|turn| turn.ends_at <= core.now()) {
             self.begin_turn(core, &cluster.settings.listener, image);
         }
-        if let (true, Some(turn)) =
-            (self.link.poll(core, &cluster.resolver, self.turn.is_some()), self.turn)
-        {
+        let is_ready = self.link.poll(core, &cluster.resolver, self.turn.is_some());
+        if is_ready && let Some(turn) = self.turn {
             self.link.send(core, &describe_configs::API, TURN, |_| Survey::request(turn.broker));
         }
         if !is_due {
@@ -126,7 +125,9 @@ impl Surveyor {
 
     /// A write of the file has ended. One that has failed is repeated at the next tick.
     pub fn saved(&mut self, result: io::Result<()>) {
-        if let (Err(error), false) = (&result, self.has_failed) {
+        if !self.has_failed
+            && let Err(error) = &result
+        {
             tracing::warn!(%error, "{SURVEY_FILE} cannot be written: retrying");
         }
         self.is_saving = false;

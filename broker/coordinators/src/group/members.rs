@@ -75,7 +75,7 @@ impl Groups {
             });
             return out.reply(to, joined.map_or_else(|error| refuse(error.code), Response::Join));
         }
-        if let Some(group) = self.groups.get(group_id.as_str()).filter(|_| is_replaced) {
+        if is_replaced && let Some(group) = self.groups.get(group_id.as_str()) {
             let tombstones = group.any().tombstones();
             self.decide(tombstones, out);
         }

@@ -247,7 +247,7 @@ impl Throttles {
     /// Throttles `conn` from now on, unless it is already throttled for longer.
     fn hold(&mut self, cx: &Context<'_>, conn: ConnId, throttle: Throttle) {
         let until = cx.core.now() + Duration::from_millis(throttle.ms.unsigned_abs().into());
-        if self.until.get(&conn) < Some(&until) {
+        if self.until.get(&conn).is_none_or(|before| *before < until) {
             self.set_deadline(conn, until);
         }
     }
@@ -277,7 +277,9 @@ impl Throttles {
 
     /// Ends one throttle whose time is over, and returns its connection.
     pub fn pop_ended(&mut self, now: Instant) -> Option<ConnId> {
-        self.deadline().filter(|until| *until <= now)?;
+        if self.deadline()? > now {
+            return None;
+        }
         let (_, conn) = self.by_time.pop_first()?;
         self.until.remove(&conn);
         Some(conn)

@@ -492,11 +492,10 @@ impl Lifecycle {
     ) {
         let topic =
             cx.world.topics.with_id(topic_partition.topic).map(|topic| Arc::clone(&topic.name));
-        let (Some(topic), false) =
-            (topic, matches!(place, Place::OtherShard(_) | Place::NoReplica))
-        else {
+        let Some(topic) = topic else { return };
+        if matches!(place, Place::OtherShard(_) | Place::NoReplica) {
             return;
-        };
+        }
         if let Some(dir) = self.give_up_home(cx, topic_partition) {
             self.closed[dir].forget_replica(topic_partition);
             self.drop_log(cx, dir, topic_partition, &topic, place, ErrorCode::NotLeaderOrFollower);

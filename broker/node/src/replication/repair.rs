@@ -270,7 +270,10 @@ impl Repairs {
             cx.core,
             brokers.last().and_then(|id| Destination::broker(cx.world, *id)),
         );
-        let (Some(hosted), false) = (cx.logs.get(task.log_key), brokers.is_empty()) else {
+        if brokers.is_empty() {
+            return Stage::Sealing { copies };
+        }
+        let Some(hosted) = cx.logs.get(task.log_key) else {
             return Stage::Sealing { copies };
         };
         let failures = link.failures();

@@ -524,8 +524,8 @@ impl Produces {
         timeout: Duration,
     ) {
         let waiting = pending.entries.iter().filter(|entry| !entry.done).count();
-        if let (Acks::None, Requester::Client(ReplyTo { conn, sequence, .. })) =
-            (pending.acks, pending.to)
+        if pending.acks == Acks::None
+            && let Requester::Client(ReplyTo { conn, sequence, .. }) = pending.to
         {
             match pending.entries.iter().find(|entry| !entry.error.is_none()) {
                 Some(entry) => fail_unacked(cx, conn, entry.error),

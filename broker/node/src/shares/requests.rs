@@ -408,7 +408,7 @@ impl Plan<'_> {
                     changes.push(shard, (topic_partition, change));
                 }
             }
-            if let (Ok(shard), true) = (shard, is_added) {
+            if is_added && let Ok(shard) = shard {
                 changes.push(shard, (topic_partition, Change::Join));
             }
             match shard {

@@ -338,7 +338,10 @@ impl<M: Memory> Partition<M> {
         let diverging = self.diverging(last_epoch, offset);
         let is_outdated =
             fetch.broker.is_some_and(|it| (0..it.epoch).contains(&fetch.broker_epoch));
-        let (State::Leader(leader), false) = (&mut self.state, is_outdated) else {
+        if is_outdated {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        let State::Leader(leader) = &mut self.state else {
             return Err(ErrorCode::NotLeaderOrFollower);
         };
         let follower = leader.followers.iter_mut().find(|it| it.id == fetch.replica_id);

@@ -211,7 +211,10 @@ impl<T: LogTable> Policy<T> {
         self.room.release(logs);
         self.room.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
         self.closed = drain.or_else(|| self.lasting_setback(now));
-        if self.closed.is_none() && self.room.tail() < overdue && self.next_search <= Some(now) {
+        if self.closed.is_none()
+            && self.room.tail() < overdue
+            && self.next_search.is_none_or(|at| at <= now)
+        {
             self.carry_failed_logs(now, logs);
         }
     }

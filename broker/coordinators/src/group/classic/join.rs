@@ -67,20 +67,24 @@ fn member_id(prefix: &str, id: Uuid) -> Arc<str> {
     text.into()
 }
 
-/// Increments or decrements the number of supporters of each protocol.
-fn count(
-    supported: &mut BTreeMap<String, usize>,
-    protocols: &[JoinGroupRequestProtocol],
-    more: bool,
-) {
+/// Counts one more supporter of each protocol.
+fn add_support(supported: &mut BTreeMap<String, usize>, protocols: &[JoinGroupRequestProtocol]) {
     for JoinGroupRequestProtocol { name, .. } in protocols {
-        match (supported.get_mut(name), more) {
-            (Some(count), true) => *count += 1,
-            (None, true) => {
+        match supported.get_mut(name) {
+            Some(count) => *count += 1,
+            None => {
                 supported.insert(name.clone(), 1);
             }
-            (Some(count), false) if *count > 1 => *count -= 1,
-            (_, false) => {
+        }
+    }
+}
+
+/// Counts one supporter less for each protocol, and forgets a protocol that has none left.
+fn remove_support(supported: &mut BTreeMap<String, usize>, protocols: &[JoinGroupRequestProtocol]) {
+    for JoinGroupRequestProtocol { name, .. } in protocols {
+        match supported.get_mut(name) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => {
                 supported.remove(name);
             }
         }
@@ -260,7 +264,7 @@ impl ClassicGroup {
             self.instances.insert(instance_id.clone(), member.id.clone());
         }
         self.joining += usize::from(member.join.is_some());
-        count(&mut self.supported, &member.protocols, true);
+        add_support(&mut self.supported, &member.protocols);
         self.pending_joins.remove(&member.id);
         let before = self.members.insert(member.id.clone(), member);
         assert!(before.is_none(), "a member comes in once");
@@ -280,8 +284,8 @@ impl ClassicGroup {
         let old_protocols = std::mem::replace(&mut member.protocols, request.protocols);
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
         member.session_timeout_ms = request.session_timeout_ms;
-        count(&mut self.supported, &old_protocols, false);
-        count(&mut self.supported, &member.protocols, true);
+        remove_support(&mut self.supported, &old_protocols);
+        add_support(&mut self.supported, &member.protocols);
         self.joining = self.joining + usize::from(to.is_some()) - usize::from(old_ticket.is_some());
         if let Some(ticket) = old_ticket {
             turn.join_error(ticket, id, ErrorCode::RebalanceInProgress);
@@ -296,7 +300,7 @@ impl ClassicGroup {
         self.pending_syncs.remove(id);
         let Some(member) = self.members.remove(id) else { return };
         turn.timers.cancel(Timer::Member(self.id.clone(), member.id));
-        count(&mut self.supported, &member.protocols, false);
+        remove_support(&mut self.supported, &member.protocols);
         if let Some(instance_id) = &member.instance_id {
             self.instances.remove(instance_id);
         }

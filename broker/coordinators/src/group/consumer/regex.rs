@@ -251,7 +251,7 @@ fn class(text: &str, out: &mut String) -> Result<usize, RegexError> {
         let letter = rest.strip_prefix('\\').and_then(|escaped| escaped.chars().next());
         let is_set = letter.is_some_and(|letter| "dDsSwWpP".contains(letter));
         let range = text[at..].strip_prefix('-').filter(|end| !end.starts_with(']'));
-        if let (false, Some(end)) = (is_set, range) {
+        if !is_set && let Some(end) = range {
             out.push('-');
             at += 1 + class_letter(end, out)?;
         }

@@ -386,7 +386,10 @@ impl Tier {
         upload: Box<Upload>,
         piece: Result<Piece, UploadError>,
     ) -> Vec<Request> {
-        let (Task::Upload(uploading), true) = (&mut self.task, ticket.serial == self.serial) else {
+        if ticket.serial != self.serial {
+            return Vec::new();
+        }
+        let Task::Upload(uploading) = &mut self.task else {
             return Vec::new();
         };
         let mut puts = Vec::new();
