@@ -148,9 +148,9 @@ impl<M: Send> Bus<M> {
         }
     }
 
-    /// Calls `ring` for each sleeping shard that was sent a message since the last call, at most
+    /// Calls `wake` for each sleeping shard that was sent a message since the last call, at most
     /// once per sleep.
-    pub(crate) fn bells(&mut self, mut ring: impl FnMut(RawFd)) {
+    pub(crate) fn wake_receivers(&mut self, mut wake: impl FnMut(RawFd)) {
         if self.posted.is_empty() {
             return;
         }
@@ -160,7 +160,7 @@ impl<M: Send> Bus<M> {
             let asleep = peer.sleeping.load(Ordering::Relaxed)
                 && peer.sleeping.swap(false, Ordering::AcqRel);
             if asleep && let Some(descriptor) = peer.ring.get() {
-                ring(descriptor.as_raw_fd());
+                wake(descriptor.as_raw_fd());
             }
         }
     }

@@ -111,7 +111,7 @@ impl<S: Service> Shard<S> {
         self.core.flush_output();
         self.core.rearm_starved();
         let Core { bus, ring, counts, sockets_to_close, .. } = &mut self.core;
-        bus.bells(|descriptor| {
+        bus.wake_receivers(|descriptor| {
             counts.wakeups += 1;
             ring.ring_doorbell(descriptor);
         });

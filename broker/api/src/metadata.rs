@@ -33,7 +33,7 @@ const CREATED_PER_REQUEST_MAX: usize = 1000;
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: MetadataRequest) -> Outcome {
     let to = request.reply_to();
     if is_contradictory(request.version, &body) {
-        let response = refused(request.version, &body);
+        let response = invalid_request(request.version, &body);
         return Outcome::Reply(to.answer(&response));
     }
     let (missing, mut refused) = to_create(view, request.version, &body);
@@ -74,7 +74,7 @@ fn is_contradictory(version: i16, body: &MetadataRequest) -> bool {
 /// Kafka's response to an invalid request: no brokers, and INVALID_REQUEST for every topic. A topic
 /// with neither name nor id gets the same response here, while Kafka fails with
 /// UNKNOWN_SERVER_ERROR.
-fn refused(version: i16, body: &MetadataRequest) -> MetadataResponse {
+fn invalid_request(version: i16, body: &MetadataRequest) -> MetadataResponse {
     let mut seen = HashSet::new();
     let fresh = body.topics.iter().flatten().filter(|t| seen.insert((&t.name, t.topic_id)));
     let topics = fresh.map(|topic| MetadataResponseTopic {
@@ -152,7 +152,7 @@ fn answer(
                 let name = asked.name.as_ref().filter(|_| asked.topic_id.is_zero());
                 seen.insert((name, asked.topic_id))
             });
-            fresh.map(|asked| one(view, to, asked, refused)).collect()
+            fresh.map(|asked| answer_topic(view, to, asked, refused)).collect()
         }
         _ => view.topics_from("").map(|(world, topic)| describe(to, world, topic)).collect(),
     };
@@ -179,7 +179,7 @@ fn answer(
     }
 }
 
-fn one(
+fn answer_topic(
     view: &View<'_>,
     to: ReplyTo,
     asked: &MetadataRequestTopic,

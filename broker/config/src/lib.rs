@@ -319,8 +319,8 @@ impl Membership {
         if is_single_node {
             controller = listeners.first().map(|first| unlisted_controller(sources, first, report));
         }
-        let own = controller.as_ref().map(|own| own.advertised.clone());
-        controllers.extend(own.filter(|own| !controllers.contains(own)));
+        let advertised = controller.as_ref().map(|own| own.advertised.clone());
+        controllers.extend(advertised.filter(|it| !controllers.contains(it)));
         cluster::resolve_replica_counts(
             sources,
             is_single_node,

@@ -106,17 +106,17 @@ impl Connections {
     pub fn enter(&self, address: IpAddr) -> Result<(), Refused> {
         let address = canonical(address);
         let current = self.current();
-        let most = current.of_address(address);
+        let count_max = current.of_address(address);
         let mut counts = self.lock();
         if counts.all >= current.all.min(self.limits.descriptors - counts.reserved) {
             return Err(Refused::Connections);
         }
-        let now = counts.by_address.get(&address).copied().unwrap_or(0);
-        if now >= most {
+        let count = counts.by_address.get(&address).copied().unwrap_or(0);
+        if count >= count_max {
             return Err(Refused::Address);
         }
         counts.all += 1;
-        counts.by_address.insert(address, now + 1);
+        counts.by_address.insert(address, count + 1);
         Ok(())
     }
 
@@ -176,11 +176,11 @@ impl Connections {
     pub fn leave(&self, address: IpAddr) {
         let address = canonical(address);
         let mut counts = self.lock();
-        let now = counts.by_address.get(&address).copied().unwrap_or(0);
-        assert!(now > 0, "a connection leaves once, after it entered");
-        match now {
+        let count = counts.by_address.get(&address).copied().unwrap_or(0);
+        assert!(count > 0, "a connection leaves once, after it entered");
+        match count {
             1 => counts.by_address.remove(&address),
-            _ => counts.by_address.insert(address, now - 1),
+            _ => counts.by_address.insert(address, count - 1),
         };
         counts.all -= 1;
     }

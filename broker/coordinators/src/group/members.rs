@@ -51,12 +51,12 @@ impl Groups {
             return out.reply(joining.to, refuse(ErrorCode::InvalidSessionTimeout));
         }
         let group = self.groups.get(group_id.as_str());
-        let is_consumers = matches!(group, Some(Group::Consumer(_)));
+        let is_consumer_group = matches!(group, Some(Group::Consumer(_)));
         // A classic group replaces an empty consumer or streams group.
         let is_replaced = matches!(group, Some(Group::Consumer(_) | Group::Streams(_)))
             && group.is_some_and(|group| group.any().is_empty());
         let exists = group.is_some() && !is_replaced;
-        if exists && !is_consumers && !matches!(group, Some(Group::Classic(_))) {
+        if exists && !is_consumer_group && !matches!(group, Some(Group::Classic(_))) {
             let error_code = ErrorCode::InconsistentGroupProtocol;
             let response = JoinGroupResponse { error_code, ..Default::default() };
             return out.reply(joining.to, Response::Join(response));
@@ -67,7 +67,7 @@ impl Groups {
         if !self.has_room_for(&group_id, &joining) {
             return out.reply(joining.to, refuse(ErrorCode::CoordinatorNotAvailable));
         }
-        if is_consumers && exists {
+        if is_consumer_group && exists {
             // A consumer group answers a classic-protocol member immediately.
             let Joining { to, client, version, request } = joining;
             let joined = self.on_consumer(at, &group_id, out, |group, at| {
@@ -176,9 +176,12 @@ impl Groups {
             let error_code = ErrorCode::InvalidGroupId;
             return LeaveGroupResponse { error_code, ..Default::default() };
         }
-        let one = version <= LEAVE_VERSION_ONE_MEMBER;
-        let members =
-            if one { vec![MemberIdentity { member_id, ..Default::default() }] } else { members };
+        let names_one_member = version <= LEAVE_VERSION_ONE_MEMBER;
+        let members = if names_one_member {
+            vec![MemberIdentity { member_id, ..Default::default() }]
+        } else {
+            members
+        };
         let mut response = LeaveGroupResponse::default();
         match self.groups.get(group_id.as_str()) {
             Some(Group::Classic(_)) => {
@@ -203,11 +206,11 @@ impl Groups {
                 response.members = members.into_iter().map(refuse).collect();
             }
         }
-        if one {
+        if names_one_member {
             let member = std::mem::take(&mut response.members).pop();
-            let told = member.map_or(ErrorCode::None, |member| member.error_code);
+            let member_error = member.map_or(ErrorCode::None, |member| member.error_code);
             if response.error_code.is_none() {
-                response.error_code = told;
+                response.error_code = member_error;
             }
         }
         response

@@ -141,7 +141,7 @@ impl Clients {
     ) -> Frame {
         let prefix = match header::parse_prefix(frame) {
             Ok(prefix) => prefix,
-            Err(_) => return self.close_frame(cx, conn, "the request is too short for a header"),
+            Err(_) => return self.reject_frame(cx, conn, "the request is too short for a header"),
         };
         if self.sessions.get(&conn).is_none_or(|session| session.closing) {
             return Frame::Closed;
@@ -152,7 +152,7 @@ impl Clients {
         }
         let Some(row @ &Row { api, .. }) = row else {
             let why = format!("unknown API key {}", prefix.key);
-            return self.close_frame(cx, conn, &why);
+            return self.reject_frame(cx, conn, &why);
         };
         if !api.serves(prefix.version) {
             return self.unserved_version(cx, conn, prefix, row);
@@ -161,7 +161,7 @@ impl Clients {
             Ok(parsed) => parsed,
             Err(error) => {
                 let why = format!("malformed {} header: {error}", api.name);
-                return self.close_frame(cx, conn, &why);
+                return self.reject_frame(cx, conn, &why);
             }
         };
         let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
@@ -203,7 +203,7 @@ impl Clients {
         if pacing::applies(row, frame_bytes)
             && let Err(why) = self.pacing.begin(row, request)
         {
-            return self.close_frame(cx, conn, &why.to_string());
+            return self.reject_frame(cx, conn, &why.to_string());
         }
         let (landed, landed_bytes) = self.take_landed(cx, conn).unzip();
         let body = if let Some(Landed::Body(body)) = &landed { Some(body.clone()) } else { None };
@@ -243,7 +243,7 @@ impl Clients {
     ) -> Frame {
         let Some(make_reply) = row.unsupported_version else {
             let why = format!("{} v{} is not served", row.api.name, prefix.version);
-            return self.close_frame(cx, conn, &why);
+            return self.reject_frame(cx, conn, &why);
         };
         let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
         let sequence =
@@ -422,12 +422,12 @@ impl Clients {
         while let Some(reply) = session.next_reply() {
             send(cx, conn, reply);
         }
-        let below = session.inflight() < INFLIGHT_PER_CONNECTION_MAX / 2;
-        let quiet = session.inflight() == 0;
-        if session.closing && quiet {
+        let has_few_in_flight = session.inflight() < INFLIGHT_PER_CONNECTION_MAX / 2;
+        let is_all_answered = session.inflight() == 0;
+        if session.closing && is_all_answered {
             cx.core.close(conn);
         } else if session.stalled == Some(Stall::Replies)
-            && below
+            && has_few_in_flight
             && !session.is_held()
             && cx.core.queued_bytes(conn) + session.ready_bytes() < OUTPUT_PER_CONNECTION_MAX
         {
@@ -438,7 +438,7 @@ impl Clients {
         self.output_grew(cx, encoded);
     }
 
-    fn close_frame(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) -> Frame {
+    fn reject_frame(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) -> Frame {
         self.abort_connection(cx, conn, why);
         Frame::Closed
     }

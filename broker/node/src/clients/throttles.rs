@@ -44,7 +44,8 @@ struct Pending {
 struct Metered {
     /// The table, the user and the client id for which `meter` was made.
     quotas: Arc<Quotas>,
-    client: (String, String),
+    user: String,
+    client_id: String,
     meter: Meter,
     /// These are among the connection's requests in flight, which bounds their number.
     pending: Vec<Pending>,
@@ -53,14 +54,21 @@ struct Metered {
 }
 
 impl Metered {
-    /// Makes the meter fit `quotas` and `client`. Returns whether its quotas have changed.
-    fn update(&mut self, cx: &Context<'_>, quotas: &Arc<Quotas>, client: (&str, &str)) -> bool {
-        if Arc::ptr_eq(&self.quotas, quotas) && (&*self.client.0, &*self.client.1) == client {
+    /// Makes the meter fit `quotas` and the client. Returns whether its quotas have changed.
+    fn update(
+        &mut self,
+        cx: &Context<'_>,
+        quotas: &Arc<Quotas>,
+        user: &str,
+        client_id: &str,
+    ) -> bool {
+        if Arc::ptr_eq(&self.quotas, quotas) && self.user == user && self.client_id == client_id {
             return false;
         }
         self.quotas = Arc::clone(quotas);
-        self.client = (client.0.into(), client.1.into());
-        let meter = Meter::new(quotas, client.0, client.1, |limit| cx.shared.buckets().get(limit));
+        self.user = user.into();
+        self.client_id = client_id.into();
+        let meter = Meter::new(quotas, user, client_id, |limit| cx.shared.buckets().get(limit));
         let has_changed = !meter.has_same_quotas(&self.meter);
         if has_changed {
             self.meter = meter;
@@ -101,8 +109,9 @@ impl Throttles {
         self.quotas = (!quotas.is_empty()).then(|| Arc::clone(quotas));
         for (_, conn) in self.by_time.clone() {
             let Some(metered) = self.connections.get_mut(&conn) else { continue };
-            let (user, client_id) = metered.client.clone();
-            if metered.update(cx, quotas, (&user, &client_id)) {
+            let user = metered.user.clone();
+            let client_id = metered.client_id.clone();
+            if metered.update(cx, quotas, &user, &client_id) {
                 for pending in &mut metered.pending {
                     pending.throttle = None;
                 }
@@ -153,15 +162,17 @@ impl Throttles {
         bytes: usize,
     ) -> Option<Measurement> {
         let quotas = self.quotas.as_ref()?;
-        let client = (&*request.principal.name, request.client_id.unwrap_or_default());
+        let user = &*request.principal.name;
+        let client_id = request.client_id.unwrap_or_default();
         let metered = self.connections.entry(request.conn).or_insert_with(|| Metered {
             quotas: Arc::clone(quotas),
-            client: (client.0.into(), client.1.into()),
-            meter: Meter::new(quotas, client.0, client.1, |limit| cx.shared.buckets().get(limit)),
+            user: user.into(),
+            client_id: client_id.into(),
+            meter: Meter::new(quotas, user, client_id, |limit| cx.shared.buckets().get(limit)),
             pending: Vec::new(),
             is_logged: false,
         });
-        metered.update(cx, quotas, client);
+        metered.update(cx, quotas, user, client_id);
         let meter = &mut metered.meter;
         let now_ms = cx.core.steady_ms();
         let is_limited = !meter.is_unlimited() || is_forwarded(request.api);
@@ -235,8 +246,8 @@ impl Throttles {
         metered.is_logged = true;
         if is_first && cx.log_limiter.allow() {
             let cut = |name: &str| name.chars().take(200).collect::<String>();
-            let user = cut(&metered.client.0);
-            let client_id = cut(&metered.client.1);
+            let user = cut(&metered.user);
+            let client_id = cut(&metered.client_id);
             let quota = throttle.quota.name();
             let throttle_ms = throttle.ms;
             tracing::info!(user, client_id, quota, throttle_ms, "a client is over its quota");

@@ -50,7 +50,7 @@ pub struct Hosted {
     pub dir: DirIndex,
     pub files: Vec<(FileId, SegmentFile)>,
     /// Whether the log is marked for the commit at the end of the turn.
-    listed: bool,
+    is_dirty: bool,
     /// The log's key in the eviction queue, if it is queued.
     eviction_key: Option<u64>,
     /// When the log was last read from the disk.
@@ -74,8 +74,10 @@ pub struct Hosted {
     pub is_being_rescued: bool,
     /// Present during the last steps of a move. Clients' batches wait meanwhile.
     pub move_step: Option<MoveStep>,
-    /// The log's part of [`Logs::held_bytes`], and of [`DirSums::held_bytes`].
-    held_bytes: [u64; 2],
+    /// The log's part of [`Logs::held_bytes`].
+    shard_held_bytes: u64,
+    /// The log's part of [`DirSums::held_bytes`], which is 0 if the log has failed.
+    dir_held_bytes: u64,
     /// The number of producers in the log's producer state at the last count.
     pub producers_counted: usize,
     /// The offsets that were last reported to shard 0.
@@ -93,7 +95,7 @@ impl Hosted {
             topic_partition,
             dir,
             files: Vec::new(),
-            listed: false,
+            is_dirty: false,
             eviction_key: None,
             read_at: None,
             waits_to_write: [false; 2],
@@ -105,7 +107,8 @@ impl Hosted {
             journals: Default::default(),
             is_being_rescued: false,
             move_step: None,
-            held_bytes: [0; 2],
+            shard_held_bytes: 0,
+            dir_held_bytes: 0,
             producers_counted: 0,
             reported: Reported::default(),
         }
@@ -210,8 +213,8 @@ impl Logs {
     pub fn remove(&mut self, log_key: LogKey) -> Option<Hosted> {
         let hosted = self.hosted.remove(log_key)?;
         let sums = &mut self.by_dir[hosted.dir];
-        self.held_bytes -= hosted.held_bytes[0];
-        sums.held_bytes -= hosted.held_bytes[1];
+        self.held_bytes -= hosted.shard_held_bytes;
+        sums.held_bytes -= hosted.dir_held_bytes;
         for (sum, usage) in sums.dependent_bytes.iter_mut().zip(&hosted.journals) {
             *sum -= usage.dependent_bytes;
         }
@@ -238,9 +241,9 @@ impl Logs {
     /// Marks a log for the commit at the end of the turn.
     pub fn touch(&mut self, log_key: LogKey) {
         if let Some(hosted) = self.hosted.get_mut(log_key)
-            && !hosted.listed
+            && !hosted.is_dirty
         {
-            hosted.listed = true;
+            hosted.is_dirty = true;
             self.dirty.push(log_key);
         }
     }
@@ -250,7 +253,7 @@ impl Logs {
         self.prefetch_ahead(self.dirty.iter().rev());
         let log_key = self.dirty.pop()?;
         if let Some(hosted) = self.hosted.get_mut(log_key) {
-            hosted.listed = false;
+            hosted.is_dirty = false;
             let recount = |sum: &mut u64, part: &mut u64, now: u64| {
                 *sum = *sum + now - *part;
                 *part = now;
@@ -258,9 +261,9 @@ impl Logs {
             let log = &hosted.partition.log;
             let sums = &mut self.by_dir[hosted.dir];
             let held = log.held_bytes();
-            let [of_all, of_dir] = &mut hosted.held_bytes;
-            recount(&mut self.held_bytes, of_all, held);
-            recount(&mut sums.held_bytes, of_dir, if log.is_failed() { 0 } else { held });
+            let held_in_dir = if log.is_failed() { 0 } else { held };
+            recount(&mut self.held_bytes, &mut hosted.shard_held_bytes, held);
+            recount(&mut sums.held_bytes, &mut hosted.dir_held_bytes, held_in_dir);
             for (kind, usage) in Kind::ALL.into_iter().zip(&mut hosted.journals) {
                 let now = if log.is_failed() { 0 } else { log.dependent_bytes(kind) };
                 recount(&mut sums.dependent_bytes[kind as usize], &mut usage.dependent_bytes, now);

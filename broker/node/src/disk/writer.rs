@@ -140,12 +140,12 @@ impl DiskWriter {
         token: u64,
     ) {
         let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        let home = hosted.dir;
+        let dir_index = hosted.dir;
         let log_dir = &cx.shared.dirs.open[hosted.dir];
         match (op.kind, hosted.file(op.file)) {
             (DiskKind::Write { at, data }, Some(file)) => {
                 cx.core.write(file, at, data.0, token);
-                cx.disk.dirs[home].scheduler.note_write(cx.core.now());
+                cx.disk.dirs[dir_index].scheduler.note_write(cx.core.now());
             }
             (DiskKind::Sync { entry: false }, Some(file)) => cx.core.sync(file, token),
             (DiskKind::Sync { entry: true }, Some(file)) => {
@@ -153,7 +153,7 @@ impl DiskWriter {
                 let data = log_dir.data.clone();
                 let dir = hosted.partition.log.dir().to_path_buf();
                 let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
-                spawn_job(cx, home, token, Box::new(move || flush().map(|()| None)));
+                spawn_job(cx, dir_index, token, Box::new(move || flush().map(|()| None)));
             }
             (DiskKind::Allocate { from, to }, Some(file))
                 if log_dir.growth == Growth::Allocated =>
@@ -163,12 +163,8 @@ impl DiskWriter {
             (DiskKind::Allocate { from, to }, Some(file)) => {
                 // A file system without fallocate gets its sizes set instead.
                 let file = file.clone();
-                spawn_job(
-                    cx,
-                    home,
-                    token,
-                    Box::new(move || file.allocate(from, to).map(|()| None)),
-                );
+                let job = move || file.allocate(from, to).map(|()| None);
+                spawn_job(cx, dir_index, token, Box::new(job));
             }
             (
                 DiskKind::Write { .. }
@@ -181,7 +177,8 @@ impl DiskWriter {
             }
             (DiskKind::Truncate { size }, Some(file)) => {
                 let file = file.clone();
-                spawn_job(cx, home, token, Box::new(move || file.set_size(size).map(|()| None)));
+                let job = move || file.set_size(size).map(|()| None);
+                spawn_job(cx, dir_index, token, Box::new(job));
             }
             (kind, _) => {
                 match kind {
@@ -197,7 +194,7 @@ impl DiskWriter {
                 // Acknowledgements wait for a new segment. When many logs roll at once, the other
                 // helpers are all flushing their indexes.
                 let queue = if opens { Queue::Urgent } else { Queue::Unordered };
-                spawn_job_on(cx, home, queue, token, Box::new(job));
+                spawn_job_on(cx, dir_index, queue, token, Box::new(job));
             }
         }
     }

@@ -59,7 +59,8 @@ pub struct Verifications {
     /// The confirmed claim of each producer, until the marker of its transaction arrives.
     confirmed: HashMap<i64, ClaimHash>,
     hash_key: RandomState,
-    guards: u64,
+    /// The serial number of the newest guard.
+    last_serial: u64,
 }
 
 /// The keys of all verifications of a producer.
@@ -102,8 +103,8 @@ impl Verifications {
         if self.by_producer.len() >= VERIFICATIONS_MAX {
             return None;
         }
-        self.guards += 1;
-        let guard = Guard { serial: self.guards, claim };
+        self.last_serial += 1;
+        let guard = Guard { serial: self.last_serial, claim };
         let known = Verification { guard, epoch, sequence_min: sequence, in_flight: None };
         self.by_producer.insert((id, claim), known);
         Some(guard)

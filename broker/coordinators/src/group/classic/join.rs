@@ -203,19 +203,19 @@ impl ClassicGroup {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
             leader: self.leader.as_deref().unwrap_or_default().to_owned(),
-            members: if self.is_leader(id) { self.told_to_leader() } else { Vec::new() },
+            members: if self.is_leader(id) { self.members_for_leader() } else { Vec::new() },
             ..Default::default()
         }
     }
 
-    pub(super) fn told_to_leader(&self) -> Vec<JoinGroupResponseMember> {
+    pub(super) fn members_for_leader(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol_name.as_deref().unwrap_or_default();
-        let tell = |member: &Member| JoinGroupResponseMember {
+        let describe = |member: &Member| JoinGroupResponseMember {
             member_id: member.id.to_string(),
             group_instance_id: member.instance_id.clone(),
             metadata: member.metadata(protocol).to_vec(),
         };
-        self.members().map(tell).collect()
+        self.members().map(describe).collect()
     }
 
     /// Adds a member and starts a rebalance.

@@ -37,7 +37,7 @@ impl Journals {
         self.0.iter().flatten().flatten()
     }
 
-    fn each(&mut self) -> impl Iterator<Item = &mut Journal> {
+    fn all_mut(&mut self) -> impl Iterator<Item = &mut Journal> {
         self.0.iter_mut().flatten().flatten()
     }
 
@@ -92,7 +92,7 @@ impl Journals {
     /// Writes what was offered, unless it has to wait. Returns whether anything was done.
     pub fn write(&mut self, cx: &mut Context<'_>) -> bool {
         let mut has_written = false;
-        for journal in self.each() {
+        for journal in self.all_mut() {
             has_written |= journal.write(cx);
         }
         has_written
@@ -117,7 +117,7 @@ impl Journals {
 
     /// Once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        for journal in self.each() {
+        for journal in self.all_mut() {
             journal.policy.tick(cx.logs);
         }
     }
