@@ -14,7 +14,6 @@ use ringlog_metadata::access::Resource;
 use ringlog_metadata::image::TopicImage;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::names;
-use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicResult};
 use ringlog_wire::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
@@ -228,11 +227,10 @@ fn describe(to: ReplyTo, world: &World, topic: &TopicImage) -> MetadataResponseT
             offline_replicas,
         }
     });
-    let id: Uuid = topic.id;
     MetadataResponseTopic {
         error_code: ErrorCode::None,
         name: Some(topic.name.to_string()),
-        topic_id: id,
+        topic_id: topic.id,
         is_internal: names::is_internal(&topic.name),
         partitions: partitions.collect(),
         ..MetadataResponseTopic::default()

@@ -67,16 +67,14 @@ pub struct Connections {
     counts: Mutex<Counts>,
 }
 
-/// Converts an IPv4-mapped IPv6 address (`::ffff:a.b.c.d`) to its IPv4 address.
-fn canonical(address: IpAddr) -> IpAddr {
-    address.to_canonical()
-}
-
 impl Connections {
     /// Creates the table with no open connections.
     pub fn new(limits: Limits) -> Connections {
-        let overrides =
-            limits.overrides.into_iter().map(|(address, max)| (canonical(address), max)).collect();
+        let overrides = limits
+            .overrides
+            .into_iter()
+            .map(|(address, max)| (address.to_canonical(), max))
+            .collect();
         let limits = Limits { overrides, ..limits };
         Connections { current: Mutex::new(limits.clone()), limits, counts: Mutex::default() }
     }
@@ -104,7 +102,7 @@ impl Connections {
     /// # Errors
     /// The limit that is reached. The connection is then not counted.
     pub fn enter(&self, address: IpAddr) -> Result<(), Refused> {
-        let address = canonical(address);
+        let address = address.to_canonical();
         let current = self.current();
         let count_max = current.of_address(address);
         let mut counts = self.lock();
@@ -174,7 +172,7 @@ impl Connections {
 
     /// Stops counting a connection from this address that has closed.
     pub fn leave(&self, address: IpAddr) {
-        let address = canonical(address);
+        let address = address.to_canonical();
         let mut counts = self.lock();
         let count = counts.by_address.get(&address).copied().unwrap_or(0);
         assert!(count > 0, "a connection leaves once, after it entered");

@@ -298,15 +298,15 @@ impl<M: Memory> Log<M> {
         Appended {
             base_offset: header.base_offset,
             last_offset: header.last_offset(),
-            log_append_time: append_time(header, header.max_timestamp),
+            log_append_time: append_time(header),
             duplicate: false,
         }
     }
 }
 
-fn append_time(header: &BatchHeader, timestamp: i64) -> i64 {
+fn append_time(header: &BatchHeader) -> i64 {
     match header.timestamp_type() {
-        TimestampType::LogAppendTime => timestamp,
+        TimestampType::LogAppendTime => header.max_timestamp,
         TimestampType::CreateTime => NO_TIMESTAMP,
     }
 }

@@ -183,22 +183,16 @@ impl Parts {
             }
             Outcome::Forward(wrapped, after) => {
                 let mut wrapped = *wrapped;
-                let shard = cx.world.shard;
                 let key = self.forwarded.insert(Forwarder::Client {
                     to,
                     after,
-
                     _charge: cx.account.charge(Use::Calls, wrapped.bytes),
                 });
                 match wrapped.check.take() {
                     Some(check) => {
                         cx.spawn_unordered(move || Completion::Checked(key, wrapped, check()))
                     }
-                    None => cx.shared.cluster.post(MembershipMessage::Forward(Forward {
-                        shard,
-                        key,
-                        wrapped,
-                    })),
+                    None => send_to_controller(cx, key, wrapped),
                 }
             }
             Outcome::Diagnose(respond) => cx.outbox.undiagnosed.push(Responder { to, respond }),
@@ -226,9 +220,8 @@ impl Parts {
     }
 
     fn forward(&mut self, cx: &mut Context<'_>, asker: Forwarder, wrapped: Wrapped) {
-        let shard = cx.world.shard;
         let key = self.forwarded.insert(asker);
-        cx.shared.cluster.post(MembershipMessage::Forward(Forward { shard, key, wrapped }));
+        send_to_controller(cx, key, wrapped);
     }
 
     /// Group commit, at the end of a turn. Every log that was touched acknowledges its newly
@@ -457,8 +450,7 @@ impl Parts {
                 self.disk.writer.blocking_done(cx, dir, token, job, result);
             }
             Completion::Checked(key, wrapped, Ok(())) => {
-                let shard = cx.world.shard;
-                cx.shared.cluster.post(MembershipMessage::Forward(Forward { shard, key, wrapped }));
+                send_to_controller(cx, key, wrapped);
             }
             Completion::Checked(key, wrapped, Err(why)) => {
                 let failure = Failure::Invalid(why.to_string());
@@ -698,4 +690,10 @@ impl Parts {
             ReadFor::Load { incarnation, .. } => self.coordinators.is_running(incarnation),
         }
     }
+}
+
+/// Hands a request to the membership thread. [`Parts::forwarding_ended`] gets the response.
+fn send_to_controller(cx: &Context<'_>, key: ForwardKey, wrapped: Wrapped) {
+    let forward = Forward { shard: cx.world.shard, key, wrapped };
+    cx.shared.cluster.post(MembershipMessage::Forward(forward));
 }

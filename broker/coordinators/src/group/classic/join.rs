@@ -248,7 +248,7 @@ impl ClassicGroup {
     fn update_and_rebalance(&mut self, turn: &mut Turn, join: Joining) {
         let Joining { to, request, .. } = join;
         let id = request.member_id.clone();
-        self.update(turn, &id, request, Some(to));
+        self.update(turn, &id, request, to);
         self.rebalance_or_complete(turn);
     }
 
@@ -277,18 +277,18 @@ impl ClassicGroup {
         turn: &mut Turn,
         id: &str,
         request: JoinGroupRequest,
-        to: Option<Ticket>,
+        to: Ticket,
     ) {
         let Some(member) = self.members.get_mut(id) else { unreachable!("only members update") };
-        let old_ticket = std::mem::replace(&mut member.join, to);
+        let old_ticket = member.join.replace(to);
         let old_protocols = std::mem::replace(&mut member.protocols, request.protocols);
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
         member.session_timeout_ms = request.session_timeout_ms;
         remove_support(&mut self.supported, &old_protocols);
         add_support(&mut self.supported, &member.protocols);
-        self.joining = self.joining + usize::from(to.is_some()) - usize::from(old_ticket.is_some());
-        if let Some(ticket) = old_ticket {
-            turn.join_error(ticket, id, ErrorCode::RebalanceInProgress);
+        match old_ticket {
+            Some(ticket) => turn.join_error(ticket, id, ErrorCode::RebalanceInProgress),
+            None => self.joining += 1,
         }
     }
 

@@ -29,7 +29,7 @@ impl ClassicGroup {
         }
         self.rename(turn, &old_id, &new_id);
         let Joining { to, version, request, .. } = join;
-        self.update(turn, &new_id, request, Some(to));
+        self.update(turn, &new_id, request, to);
         // Kafka uses the previous instance's session timeout here, which may be shorter.
         self.restart_session(turn, &new_id);
         match self.state {
