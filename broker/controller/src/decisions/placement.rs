@@ -49,6 +49,7 @@ pub(super) fn place(
     {
         active.retain(|broker| job.task.leaving() != Some(broker.id));
     }
+    // Leave out a nearly full broker if the others suffice, and are spread as well over the racks.
     for id in nearly_full {
         let others = Vec::from_iter(active.iter().copied().filter(|it| it.id != id));
         if rack_pairs(&others, factor).is_some_and(|it| Some(it) == rack_pairs(&active, factor)) {
@@ -62,6 +63,7 @@ pub(super) fn place(
 /// How many pairs of a partition's replicas must share a rack, or `None` if the brokers are too
 /// few.
 fn rack_pairs(brokers: &[&BrokerImage], factor: usize) -> Option<usize> {
+    // A broker at position n of its rack forms a pair with each of the n brokers before it.
     Some(rank_in_racks(brokers).get(..factor.max(1))?.iter().map(|(position, _)| position).sum())
 }
 

@@ -206,6 +206,7 @@ impl Clients {
             return self.reject_frame(cx, conn, &why.to_string());
         }
         let (landed, landed_bytes) = self.take_landed(cx, conn).unzip();
+        // A body that has landed is not in the frame, so it replaces the frame's body.
         let body = if let Some(Landed::Body(body)) = &landed { Some(body.clone()) } else { None };
         let request = &Request { body: body.as_deref().unwrap_or(request.body), ..*request };
         let bytes = SIZE_BYTES + frame_bytes + landed_bytes.unwrap_or(0);

@@ -57,8 +57,8 @@ pub struct Hosted {
     pub read_at: Option<Instant>,
     /// Whether the log is queued in the disk scheduler, for each of the two classes of writes.
     pub waits_to_write: [bool; 2],
-    /// It leaves the table when nothing is in flight. Its directory goes too, unless it leaves
-    /// because its topic has become tiered.
+    /// Whether the log leaves the table once nothing is in flight. Its directory is removed too,
+    /// unless the log leaves because its topic has become tiered.
     pub deleted: bool,
     /// Whether recovery has missed flushed records, and the partition has had no leader since.
     pub is_damaged: bool,
@@ -225,7 +225,9 @@ impl Logs {
         Some(hosted)
     }
 
-    /// For a loop over many logs: prefetches those that come `next`, each as far as is due.
+    /// For a loop over many logs: prefetches those that come `next` into the CPU cache. Each step
+    /// follows a pointer that an earlier call has loaded: the table entry is loaded 6 logs ahead,
+    /// the active segment 4 logs ahead, and its tail 2 logs ahead.
     pub fn prefetch_ahead<'a>(&self, next: impl Iterator<Item = &'a LogKey>) {
         let mut ahead = next.step_by(2).skip(1).map(|log_key| self.get(*log_key));
         for step in [Prefetch::Tail, Prefetch::Segment] {
@@ -248,7 +250,7 @@ impl Logs {
         }
     }
 
-    /// Takes the next marked log.
+    /// Takes the next marked log, updates its part of the sums, and queues it for eviction.
     pub fn next_dirty(&mut self) -> Option<LogKey> {
         self.prefetch_ahead(self.dirty.iter().rev());
         let log_key = self.dirty.pop()?;

@@ -112,6 +112,7 @@ impl DiskWriter {
             }
         }
         let begun = cx.counters.disk_begun(kind_of(&op.kind), cx.core.read_clock());
+        // Only writes count in the scheduler. Its `begin` explains the units.
         let charge = match (&op.kind, queue) {
             (DiskKind::Write { data, .. }, Some(Class::Behind)) => {
                 drain_device(cx, log_key, data.0.len());
@@ -334,7 +335,8 @@ impl DiskWriter {
     }
 }
 
-/// Counts a write behind a journal, and flushes its log if the device's cache has enough.
+/// Counts a write behind a journal. Flushes the log if too many such bytes may be in the device's
+/// cache.
 fn drain_device(cx: &mut Context<'_>, log_key: LogKey, written: usize) {
     let Some(hosted) = cx.logs.get_mut(log_key) else { return };
     let journal_bytes = cx.shared.dirs.open[hosted.dir].journal_bytes;

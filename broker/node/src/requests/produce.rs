@@ -287,6 +287,7 @@ fn transient_wait(
     };
     let is_lasting =
         hosted.deleted || hosted.partition.log.is_failed() || cx.log_dir(log_key).is_down();
+    // Waiting would not help such a log, so the batch goes on and is refused.
     (!is_lasting).then_some(reason)
 }
 

@@ -54,6 +54,7 @@ pub struct Holding {
 impl Holding {
     /// Changes the amount, whether or not there is room.
     pub fn set(&mut self, bytes: usize) {
+        // If the amount shrinks, both operations wrap around, which subtracts the difference.
         self.of_client.fetch_add(bytes.wrapping_sub(self.charge.bytes()), Relaxed);
         self.charge.set(bytes);
     }

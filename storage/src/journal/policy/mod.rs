@@ -6,7 +6,8 @@
 //!
 //! In each turn, the owner calls [`Policy::begin_turn`], and then [`Policy::route`] for every log
 //! that has changed. The records of all logs that wait form a *group*, which is written in frames
-//! and acknowledged as a whole. The next group accumulates meanwhile.
+//! and acknowledged as a whole. The next group accumulates meanwhile. A group has a *setback* if
+//! there is no room or no memory for it, or if the disk fails. Its logs then bypass the journal.
 //!
 //! ```text
 //!       begin_group            seal_group            last write done

@@ -1,6 +1,8 @@
 //! Decides which part of a journal may be overwritten, and which logs must write to free more.
 //!
 //! Positions here are sequence numbers: they count the journal's bytes over all laps.
+//! A *lap* is one pass through the file, which is a ring buffer. A *pin* keeps a log's entries from
+//! being overwritten. To *demand* a pin is to tell its log to store those records in its segment.
 //!
 //! Invariant: for every entry whose bytes are not stored in their segment, there is a pin at or
 //! before the entry's frame. The journal is never overwritten from its oldest pin on.
