@@ -1,7 +1,7 @@
 //! DescribeProducers · key 61 · v0.
 //!
 //! Lists a partition's idempotent producers (rule 43 of `wire/PROTOCOL.md`). Each shard reports a
-//! bounded number per request (`data/partition_calls.rs`); further partitions get
+//! bounded number per request (`node/requests/partition_calls.rs`); further partitions get
 //! UNKNOWN_SERVER_ERROR and must be queried separately.
 
 use ringlog_metadata::access::Operation::Read;

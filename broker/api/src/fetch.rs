@@ -2,7 +2,7 @@
 //! the current leader (KIP-951). Followers send Fetch too, and consumers may send it to a follower
 //! (KIP-392).
 //!
-//! This file parses the request and encodes the reply; `data/fetch.rs` reads and waits.
+//! This file parses the request and encodes the reply; `node/requests/fetch.rs` reads and waits.
 
 use std::collections::{HashMap, hash_map};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Produce · key 0 · v3–13, advertised from 0 (rule 5 of `wire/PROTOCOL.md`).  v8: error messages.
 //! v10: errors name the current leader (KIP-951).  v12: transaction version 2.  v13: topics by id.
 //!
-//! This file parses the request in place and encodes the reply; `data/produce.rs` appends.
+//! This file parses the request in place and encodes the reply; `node/requests/produce.rs` appends.
 
 use std::sync::Arc;
 

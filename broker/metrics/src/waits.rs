@@ -3,7 +3,7 @@
 //! Waiting is safe, and a retriable error is not: a producer without idempotence would send the
 //! refused batch again after later ones, and one with `acks=0` would lose it. So a passing shortage
 //! holds requests in order, on their connection (`clients/waiting.rs`) or at their partition
-//! (`data/produce/waiting.rs`).
+//! (`node/requests/produce/waiting.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

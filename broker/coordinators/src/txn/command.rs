@@ -76,7 +76,7 @@ pub enum Response {
     /// The response to [`super::Event::EndTxn`].
     EndTxn(EndTxnResponse),
     /// The response to [`super::Event::Verify`]: the coordinator's error code for each partition,
-    /// in request order. `node/src/data/produce/verify.rs` translates the codes for the producer.
+    /// in request order. `node/requests/produce/verify.rs` translates the codes for the producer.
     Verify(Vec<(String, i32, ErrorCode)>),
     /// The response to [`super::Event::Describe`].
     Describe(TransactionState),

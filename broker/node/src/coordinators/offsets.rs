@@ -81,13 +81,14 @@ impl Coordinators {
         answer: Result<Answer, ErrorCode>,
     ) {
         let Some(waiting) = self.verifying.remove(key) else { return };
-        let Verification { log_key, ticket, commit, producer, guard } = waiting;
+        let Verification { log_key, ticket, commit, producer: (producer_id, epoch), guard } =
+            waiting;
         if self.callers.get(CallerKey::from_u64(ticket.0)).is_none() {
             // The coordinator was unloaded meanwhile, and the client has already got an error.
             return;
         }
         match verified(answer, commit.version)
-            .and_then(|()| self.check_offsets_verification(cx, log_key, producer, guard))
+            .and_then(|()| self.check_offsets_verification(cx, log_key, producer_id, epoch, guard))
         {
             Ok(()) => self.decide_offsets(cx, log_key, ticket, commit),
             Err(code) => self.answer_caller(cx, ticket, Err(code)),
@@ -109,17 +110,18 @@ impl Coordinators {
         &self,
         cx: &mut Context<'_>,
         log_key: LogKey,
-        producer: (i64, i16),
+        producer_id: i64,
+        epoch: i16,
         guard: Guard,
     ) -> Result<(), ErrorCode> {
-        if cx.must_settle_first(log_key, producer.0, producer.1) {
+        if cx.must_settle_first(log_key, producer_id, epoch) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         let hosted = cx.logs.get_mut(log_key).ok_or(ErrorCode::NotCoordinator)?;
         if hosted.partition.is_under_min_isr() {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
-        hosted.partition.check_offsets_verification(producer.0, producer.1, guard)
+        hosted.partition.check_offsets_verification(producer_id, epoch, guard)
     }
 }
 

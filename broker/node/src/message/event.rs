@@ -1,4 +1,4 @@
-//! Events, which let one component of a shard notify another without depending on it. `parts.rs`
+//! Events, which let one component of a shard notify another without depending on it. `parts`
 //! delivers all events before the shard takes its next request, message or completion.
 
 use std::sync::Arc;

@@ -11,7 +11,8 @@
 //! | [`upkeep`] | leader | changes of the ISR, and checkpoints of high watermarks |
 //! | [`repair`] | both | replaces damaged batches with another replica's |
 //!
-//! A leader serves Fetch requests from followers like those from consumers, in `data/fetch.rs`.
+//! A leader serves Fetch requests from followers like those from consumers, in
+//! `node/requests/fetch.rs`.
 
 mod fetching;
 mod followed;
