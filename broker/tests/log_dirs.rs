@@ -317,11 +317,12 @@ fn a_directory_of_another_broker_or_the_same_one_twice_stops_the_start() {
     std::os::unix::fs::symlink(&second, &link).unwrap();
     for (paths, why) in [
         ([&own, &second, &link], "or a copy of it"),
-        ([&own, &second, &foreign], "Nothing was touched"),
+        ([&own, &second, &foreign], "it belongs to cluster"),
         ([&second, &own, &foreign], "put it first in log.dirs"),
     ] {
         let log = launch(&paths.map(String::clone)).refusal();
         assert!(log.contains(why), "{log}");
+        assert!(!log.contains("__cluster_metadata-0"), "no advice costs the only metadata: {log}");
         assert!(paths.iter().all(|path| names(path, ".kafka_cleanshutdown").len() == 1));
     }
 }

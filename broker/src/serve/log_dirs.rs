@@ -52,6 +52,10 @@ enum Trouble {
     Unreadable(anyhow::Error),
     /// It has files, but is not formatted. They may lie in the mount point of its disk.
     Foreign(DataDirError),
+    /// It has the metadata of a node of this cluster, which only the first directory may have.
+    HasMetadata {
+        cluster_id: String,
+    },
     Refused(anyhow::Error),
 }
 
@@ -83,6 +87,10 @@ impl FurtherDirs {
             match inspect_one(config, disk, path) {
                 Ok(further) => dirs.usable.push(further),
                 Err(Trouble::Refused(why)) => return Err(refusal(path, why)),
+                Err(Trouble::HasMetadata { cluster_id }) => {
+                    let why = explain_metadata(config, first, contents, &cluster_id);
+                    return Err(refusal(path, why));
+                }
                 Err(trouble) => troubled.push((path, trouble)),
             }
         }
@@ -303,6 +311,24 @@ fn can_fetch_metadata(config: &Config, first: &DataDir) -> bool {
     })
 }
 
+/// What to do about a further directory that has metadata of the cluster `cluster_id`. The operator
+/// is told to remove files only if the node has other copies of them.
+fn explain_metadata(
+    config: &Config,
+    first: &DataDir,
+    contents: Option<&Contents>,
+    cluster_id: &str,
+) -> String {
+    let has_own = first.exists(datadir::RINGLOG_PROPERTIES).unwrap_or(false);
+    match contents.map(|contents| &contents.root.cluster_id) {
+        Some(own) if own != cluster_id => {
+            format!("it belongs to cluster {cluster_id}, not to {own}. Nothing was touched.")
+        }
+        Some(_) if has_own && can_fetch_metadata(config, first) => BOTH_HAVE_METADATA.into(),
+        _ => HAS_METADATA.into(),
+    }
+}
+
 /// Keeps a controller from beginning anew in `metadata.log.dir`, while its log is in `log.dirs`.
 fn check_no_metadata_elsewhere(config: &Config) -> anyhow::Result<()> {
     let has_metadata = |path| DataDir::create(path).and_then(|it| it.exists(datadir::METADATA_DIR));
@@ -316,9 +342,10 @@ fn check_no_metadata_elsewhere(config: &Config) -> anyhow::Result<()> {
 pub(super) const LOCKED: &str =
     "another broker has it locked; stop that broker or use another directory";
 const HAS_METADATA: &str = "it has this node's metadata, so put it first in log.dirs, or name it \
-    in metadata.log.dir. If the node has since run without it, remove __cluster_metadata-0, \
-    ringlog.properties and ringlog.directories from the former first directory, and list that one \
-    last. Nothing was touched.";
+    in metadata.log.dir. Nothing was touched.";
+const BOTH_HAVE_METADATA: &str = "it has this node's metadata, and so has the first directory. Put \
+    the one first with which the node ran last. Remove __cluster_metadata-0, ringlog.properties \
+    and ringlog.directories from the other one. Nothing was touched.";
 const NOT_MOUNTED: &str = "it has lost its files, or its disk is not mounted";
 
 /// Describes an absent directory, which had this `id` if that is known.
@@ -340,7 +367,7 @@ fn inspect_one(config: &Config, disk: usize, path: &Path) -> Result<Further, Tro
             let root = parse_root(config, &files).map_err(Trouble::Refused)?;
             let own = [datadir::METADATA_DIR, datadir::RINGLOG_PROPERTIES];
             if entries.iter().any(|entry| own.contains(&entry.name.as_str())) {
-                return Err(Trouble::Refused(anyhow!(HAS_METADATA)));
+                return Err(Trouble::HasMetadata { cluster_id: root.cluster_id });
             }
             let found = Found::sort(&entries).map_err(|it| Trouble::Refused(it.into()))?;
             // Later in the start, an error of this disk would stop the whole broker.
