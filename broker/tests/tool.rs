@@ -191,17 +191,21 @@ fn an_error_names_the_line_the_variable_or_the_flag_that_gave_the_value() {
 
 #[test]
 fn a_retired_value_is_refused_with_advice_wherever_it_is_given() {
+    let assert_advises = |command: &mut Command, advice: &str| {
+        let (code, _, err) = outputs(command);
+        assert!(code != 0 && err.contains(advice), "{code}: {err}");
+    };
     let dir = Dir::fresh();
     for (long, value, advice) in
         [("io", "direct", "--journal-size 0"), ("durability", "memory", "`memory` is retired")]
     {
         let variable = format!("RINGLOG_{}", long.to_uppercase());
-        assert_fails_with(&mut with_file(&dir, &format!("{long} = '{value}'"), &[]), advice);
-        assert_fails_with(&mut with_file(&dir, "", &[&format!("--{long}={value}")]), advice);
-        assert_fails_with(with_file(&dir, "", &[]).env(variable, value), advice);
+        assert_advises(&mut with_file(&dir, &format!("{long} = '{value}'"), &[]), advice);
+        assert_advises(&mut with_file(&dir, "", &[&format!("--{long}={value}")]), advice);
+        assert_advises(with_file(&dir, "", &[]).env(variable, value), advice);
     }
     let setting = ["--set", "ringlog.durability=memory"];
-    assert_fails_with(&mut with_file(&dir, "", &setting), "`memory` is retired");
+    assert_advises(&mut with_file(&dir, "", &setting), "`memory` is retired");
 }
 
 #[test]

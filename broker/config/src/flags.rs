@@ -14,7 +14,7 @@ pub fn retired_option(long: &str, value: &str) -> Option<&'static str> {
         ("durability", "memory") => Some(MEMORY_IS_RETIRED),
         ("io", "direct") => Some(
             "`direct` is retired, because segments get direct I/O by default. Remove this option. \
-             If acknowledgements must also wait for the disk, add --journal-size 0",
+             To turn the journal off too, as `direct` did, add --journal-size 0",
         ),
         _ => None,
     }

@@ -49,7 +49,8 @@ pub struct ProduceArgs {
     /// How the batches are compressed
     #[arg(long, value_name = "CODEC", default_value = "none")]
     compression: Codec,
-    /// Print the partition and the offset of each message as one line of JSON
+    /// Print the partition and the offset of each message as one line of JSON, or `null` if it was
+    /// not acknowledged
     #[arg(long)]
     json: bool,
 }

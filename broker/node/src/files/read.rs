@@ -48,8 +48,16 @@ pub enum ReadFor {
     Fetch { entry_ref: FetchEntry, from: i64, upto: i64, bytes_max: usize },
     /// The load of a coordinator.
     Load { incarnation: Incarnation, from: i64, upto: i64, bytes_max: usize },
-    /// The next push of a stream on a peer link, from the log `log_key`.
-    Push { link: LinkId, stream: StreamId, log_key: LogKey, from: i64, upto: i64, bytes_max: usize },
+    /// The next push of a stream on a peer link.
+    Push {
+        link: LinkId,
+        stream: StreamId,
+        /// The log that the stream replicates.
+        log_key: LogKey,
+        from: i64,
+        upto: i64,
+        bytes_max: usize,
+    },
     /// A search by time.
     Offsets { request: OffsetLookupKey, at: usize, target: i64, from: i64, upto: i64 },
 }

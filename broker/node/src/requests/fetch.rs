@@ -970,8 +970,10 @@ impl Fetches {
             .iter()
             .zip(&pending.results)
             .filter(|((_, place), result)| {
-                matches!(*place, Ok(Place::Leader(log_key) | Place::Follower(log_key))
-                    if result.high_watermark >= 0 && self.marks(cx, log_key) != Some(result.marks()))
+                let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = *place else {
+                    return false;
+                };
+                result.high_watermark >= 0 && self.marks(cx, log_key) != Some(result.marks())
             })
             .map(|((fetch, _), _)| fetch.place)
             .collect();
