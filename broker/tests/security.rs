@@ -93,7 +93,8 @@ fn sasl_and_tokens_are_refused_on_a_plaintext_connection() {
     let mut client = target.client();
     macro_rules! refused {
         ($($module:ident $request:ident $response:ident => $code:ident;)*) => {$(
-            let (api, request) = (&api::$module::API, api::$module::$request::default());
+            let api = &api::$module::API;
+            let request = api::$module::$request::default();
             check::<api::$module::$response>(&mut client, api, &request, &[$code]);
         )*};
     }

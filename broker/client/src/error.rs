@@ -183,12 +183,6 @@ impl From<&str> for Error {
     }
 }
 
-impl From<Error> for String {
-    fn from(error: Error) -> String {
-        error.message
-    }
-}
-
 /// Formats an error as the broker's message, if there is one, and the name of the error code.
 fn refusal(code: ErrorCode, message: Option<&str>) -> String {
     match message.filter(|message| !message.is_empty()) {

@@ -93,7 +93,8 @@ macro_rules! case {
         let call = |client: &mut Client, $scene: &Scene, version| {
             summary(&client.call::<_, $response>(&API, version, &$request))
         };
-        let (needs, versions) = (vec![$($need),*], 0..=i16::MAX);
+        let needs = vec![$($need),*];
+        let versions = 0..=i16::MAX;
         Case { api: &API, what: $what, needs, versions, only_on: None, call: Box::new(call) }
     }};
 }

@@ -33,7 +33,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Whether [`Batch::is_first`] was called for this partition.
+    /// Whether [`Batch::insert`] was called for this partition.
     pub fn has(&self, topic: &TopicImage, index: i32) -> bool {
         self.seen.contains(&(topic.id, index))
     }

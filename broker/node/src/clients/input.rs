@@ -60,7 +60,7 @@ impl Clients {
         }
     }
 
-    /// See [`Input::throttle`].
+    /// See [`ringlog_net::input::Input::throttle`].
     pub fn throttle_inputs(&self, cx: &mut Context<'_>) {
         let budget = budget(cx);
         self.input.throttle(cx.core, &self.sessions, budget);
@@ -81,7 +81,7 @@ impl Clients {
         }
     }
 
-    /// Closes the [`Input::slow_writers`]. To be called every second.
+    /// Closes the [`ringlog_net::input::Input::slow_writers`]. To be called every second.
     pub fn close_slow_writers(&mut self, cx: &mut Context<'_>) {
         for conn in self.input.slow_writers(cx.core.now(), &mut self.sessions, budget(cx)) {
             self.evict(cx, conn, Lack::RequestMemory, "sends its request too slowly");

@@ -1,7 +1,7 @@
-//! The client connections of a shard. [`frames`] turns bytes into requests, [`session`] sends
-//! replies in request order, and [`input`], [`waiting`] and [`fair`] apply backpressure.
-//! [`pacing`] and [`output`] bound the time of costly requests and the memory of unread
-//! responses. [`throttles`] enforces quotas.
+//! The client connections of a shard. [`frames`] turns bytes into requests,
+//! [`ringlog_net::session`] sends replies in request order, and [`input`], [`waiting`] and
+//! [`ringlog_net::fair`] apply backpressure. [`pacing`] and [`output`] bound the time of costly
+//! requests and the memory of unread responses. [`throttles`] enforces quotas.
 
 mod census;
 mod frames;
