@@ -30,8 +30,6 @@ use ringlog_wire::message::Message;
 /// How much the resident memory may grow during a test. This allows for the log cache (1/4 of 64
 /// MiB), reusable buffers, and memory that the allocator retains.
 const GROWTH_BYTES_MAX: u64 = 40 << 20;
-/// The part of that growth that the memory pool prefaults when the first record arrives.
-const PREFAULTED_BYTES: u64 = 16 << 20;
 
 /// The resident memory of this process, in bytes.
 fn resident_bytes() -> u64 {
@@ -314,26 +312,22 @@ fn unfinished_frames_are_bounded_together() {
     let mut good = broker.client();
     let topic = good.create("t", 1);
     let begun = vec![1; 4 << 20];
-    // The first record makes another thread prefault the pool. Wait for that before measuring.
-    let faulted = resident_bytes() + PREFAULTED_BYTES;
-    let deadline = Instant::now() + Duration::from_secs(10);
-    check_service(&mut good, &topic);
-    while resident_bytes() < faulted && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    let before = resident_bytes();
-    // 40 connections each send 4 MiB of a frame that never ends. Only one is read at a time.
-    let mut held = Vec::new();
-    for _ in 0..40 {
+    // Each connection sends 4 MiB of a frame that never ends. Only one is read at a time.
+    let begin_frame = |_| {
         let mut client = broker.client();
         client.stream.write_all(&i32::to_be_bytes(90 << 20)).unwrap();
         client.stream.socket.set_write_timeout(Some(Duration::from_millis(50))).unwrap();
         _ = client.stream.write_all(&begun);
-        held.push(client);
-    }
+        client
+    };
+    // The first ones fill the budget and touch the receive buffers, which takes varying amounts.
+    check_service(&mut good, &topic);
+    let mut held: Vec<_> = (0..8).map(begin_frame).collect();
+    let before = resident_bytes();
+    held.extend((0..40).map(begin_frame));
     check_service(&mut good, &topic);
     let grown = resident_bytes().saturating_sub(before);
-    assert!(grown < GROWTH_BYTES_MAX - PREFAULTED_BYTES, "{grown} bytes");
+    assert!(grown < GROWTH_BYTES_MAX / 2, "{grown} bytes");
 }
 
 /// Requests pile up behind a waiting fetch as they do behind a slow disk.
