@@ -1,64 +1,105 @@
 # Prometheus alert rules for Ringlog. See ../../docs/operating/monitoring.md.
 #
-# The rules expect one scrape job for each cluster, with "ringlog" in its name.
+# The scrape job may have any name, and may include other programs. A rule that uses a metric which
+# others export too keeps only the targets that have ringlog_healthy. The labels job, namespace and
+# app_kubernetes_io_instance (the Helm release) tell clusters apart. The last two are optional.
+#
 # A critical alert means that clients fail or that a node is gone. A warning gives you hours.
 groups:
   - name: ringlog-cluster
     rules:
+      # Only its label identifies a node that has never answered.
       - alert: RinglogNodeDown
-        expr: up{job=~".*ringlog.*"} == 0
+        expr: >-
+          up{app_kubernetes_io_name="ringlog"} == 0
+          or (up == 0 and on (job, instance, pod) last_over_time(ringlog_healthy[7d]))
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "The node {{ $labels.instance }} does not answer."
+          summary: "The node {{ or $labels.pod $labels.instance }} does not answer."
           description: >-
             The process has died or hangs, or Prometheus cannot reach it. Read the end of the node's
             log, and start it again. Do not restart other nodes until it is back in sync.
 
+      # A node that answers between its crashes never stays down long enough for RinglogNodeDown.
+      - alert: RinglogNodeRestarting
+        expr: >-
+          changes(process_start_time_seconds[30m]) >= 4
+          and on (job, instance) last_over_time(ringlog_healthy[30m])
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The node {{ or $labels.pod $labels.instance }} has restarted {{ $value }} times in 30
+            minutes.
+          description: >-
+            Read the end of the previous run's log (`kubectl logs --previous`). If it shows no
+            error, check whether a memory limit or a probe has killed the process.
+
       - alert: RinglogNoActiveController
-        expr: sum by (job) (ringlog_cluster_controller_missing) > 0
+        expr: >-
+          sum by (job, namespace, app_kubernetes_io_instance)
+          (ringlog_cluster_controller_missing) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} brokers of {{ $labels.job }} cannot reach an active controller."
+          summary: >-
+            {{ $value }} brokers of {{ or $labels.app_kubernetes_io_instance $labels.job }}
+            cannot reach an active controller.
           description: >-
             No leader can be elected and no topic can change, so writes stop wherever a broker has
             failed. Bring a majority of the controllers back. If they run, /health on a broker names
             the address that it cannot reach. Do not restart the surviving brokers.
 
       - alert: RinglogPartitionsOffline
-        expr: max by (job) (ringlog_cluster_offline_partitions) > 0
+        expr: >-
+          max by (job, namespace, app_kubernetes_io_instance)
+          (ringlog_cluster_offline_partitions) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} have no leader."
+          summary: >-
+            {{ $value }} partitions of {{ or $labels.app_kubernetes_io_instance $labels.job }}
+            have no leader.
           description: >-
             Nobody can read or write these partitions. `ringlog cluster status` names them and the
             missing brokers. Start those brokers. Only if their data is gone for good, run
             `ringlog cluster force-leaders`, which loses the newest records.
 
       - alert: RinglogBelowMinInSyncReplicas
-        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount{job=~".*ringlog.*"}) > 0
+        expr: >-
+          sum by (job, namespace, app_kubernetes_io_instance) (
+            kafka_server_replicamanager_underminisrpartitioncount
+            and on (job, instance) ringlog_healthy
+          ) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} refuse writes with acks=all."
+          summary: >-
+            {{ $value }} partitions of {{ or $labels.app_kubernetes_io_instance $labels.job }}
+            refuse writes with acks=all.
           description: >-
             These partitions have fewer replicas in sync than min.insync.replicas.
             `ringlog cluster status` names the brokers that are missing or behind. Start them, or
             read their /health if they run.
 
       - alert: RinglogUnderReplicated
-        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions{job=~".*ringlog.*"}) > 0
+        expr: >-
+          sum by (job, namespace, app_kubernetes_io_instance) (
+            kafka_server_replicamanager_underreplicatedpartitions
+            and on (job, instance) ringlog_healthy
+          ) > 0
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} have replicas that are not in sync."
+          summary: >-
+            {{ $value }} partitions of {{ or $labels.app_kubernetes_io_instance $labels.job }}
+            have replicas that are not in sync.
           description: >-
             One more failure may stop writes. `ringlog cluster status` names the brokers that are
             missing or behind. Start them, or look at their disk and network. The alert is expected
@@ -89,7 +130,9 @@ groups:
             topics on the dashboard and lower their retention, or enlarge the volume.
 
       - alert: RinglogReplicasOffline
-        expr: kafka_server_replicamanager_offlinereplicacount{job=~".*ringlog.*"} > 0
+        expr: >-
+          kafka_server_replicamanager_offlinereplicacount > 0
+          and on (job, instance) ringlog_healthy
         for: 5m
         labels:
           severity: critical
@@ -137,7 +180,7 @@ groups:
 
       - alert: RinglogCoordinatorMemoryLow
         expr: >-
-          max by (job, instance) (ringlog_memory_used_bytes{use="coordinators"}
+          max without (shard, use) (ringlog_memory_used_bytes{use="coordinators"}
           / ringlog_memory_budget_bytes{use="coordinators"}) >= 0.8
         for: 5m
         labels:
@@ -190,8 +233,9 @@ groups:
       # Segments have been waiting all the time, and the lag keeps growing.
       - alert: RinglogUploadsBehind
         expr: >-
-          kafka_server_brokertopicmetrics_remotecopylagsegments{job=~".*ringlog.*"} > 0
+          kafka_server_brokertopicmetrics_remotecopylagsegments > 0
           and delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m]) > 0
+          and on (job, instance) ringlog_healthy
         for: 15m
         labels:
           severity: warning
@@ -204,7 +248,8 @@ groups:
 
       - alert: RinglogBucketReadsFailing
         expr: >-
-          increase(kafka_server_brokertopicmetrics_remotefetcherrors_total{job=~".*ringlog.*"}[5m]) > 0
+          increase(kafka_server_brokertopicmetrics_remotefetcherrors_total[5m]) > 0
+          and on (job, instance) ringlog_healthy
         for: 10m
         labels:
           severity: critical
@@ -218,7 +263,9 @@ groups:
     rules:
       # Change the threshold to suit your topics. Kafka's console consumer leaves its groups behind.
       - alert: RinglogConsumerLag
-        expr: max by (job, group, topic) (ringlog_group_lag{group!~"console-consumer-.*"}) > 100000
+        expr: >-
+          max by (job, namespace, app_kubernetes_io_instance, group, topic)
+          (ringlog_group_lag{group!~"console-consumer-.*"}) > 100000
         for: 15m
         labels:
           severity: warning

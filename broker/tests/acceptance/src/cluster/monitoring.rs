@@ -3,6 +3,7 @@
 //!
 //! The lag must equal what `kafka-consumer-groups` shows. No alert may fire on the healthy cluster,
 //! each alert must fire for its fault, and each query of the dashboard must return data.
+//! Neither may react to the other programs of the same scrape job.
 
 mod faults;
 mod prometheus;
@@ -11,14 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::rc::Rc;
 
+use clap::ValueEnum;
 use ringlog_testkit::Failure;
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Subprocess;
 use serde_json::Value;
 
-use self::faults::Trial;
-use self::prometheus::{JOB, Prometheus, items};
+use self::faults::{Fault, Trial};
+use self::prometheus::{JOB, OTHER_NAMESPACE, Prometheus, items};
 use super::harness::{Cluster, Kind, Options, Quorum, Topology, require, words};
 use super::secured::{self, Secrets};
 use super::{replicas, sandbox, tools};
@@ -41,6 +43,9 @@ pub struct Arguments {
     /// Make the third node an Apache broker, and check only the lag
     #[arg(long)]
     with_apache: bool,
+    /// Check only the alerts of these faults
+    #[arg(long, value_delimiter = ',', conflicts_with = "with_apache")]
+    faults: Vec<Fault>,
 }
 
 /// Runs the experiment.
@@ -77,22 +82,35 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     }
     write(&cluster, LEDGER, "--messages 6000")?;
     commit(&mut cluster, "archive", "single", 0)?;
+    commit(&mut cluster, "billing", ORDERS, 0)?;
 
-    let ringlogs = cluster.ids().into_iter().filter(|id| cluster.kind(*id) == Kind::Ringlog);
-    let targets: Vec<_> = ringlogs.map(|id| instance(&cluster, id)).collect();
     let files = place.root().join(FILES);
-    let prometheus = Prometheus::start(cluster.folder(), &files.join("alerts.yml"), &targets)?;
+    let prometheus = Prometheus::start(cluster.folder(), &files.join("alerts.yml"))?;
+    for id in cluster.ids() {
+        if cluster.kind(id) == Kind::Ringlog {
+            prometheus.discover(cluster.http_address(id), &[])?;
+        }
+    }
     compare_lags(&mut cluster, &prometheus, promises)?;
     if let Some(s3) = &mut s3 {
-        let consumer = start_consumer(&cluster)?;
         promises.part = "alerts";
-        stay_healthy(&cluster, &prometheus, promises)?;
-        let fired = BTreeSet::new();
-        Trial { cluster: &mut cluster, prometheus: &prometheus, promises, fired }
-            .run(consumer, &secrets, s3)?;
-        promises.part = "dashboard";
-        let dashboard = serde_json::from_slice(&fs::read(files.join("dashboard.json"))?)?;
-        query_panels(&dashboard, &prometheus, promises)?;
+        let mut trial = Trial {
+            consumer: start_consumer(&cluster)?,
+            cluster: &mut cluster,
+            prometheus: &prometheus,
+            promises,
+            fired: BTreeSet::new(),
+        };
+        if arguments.faults.is_empty() {
+            stay_healthy(trial.cluster, &prometheus, trial.promises)?;
+            trial.run(Fault::value_variants(), &secrets, s3)?;
+            trial.check_all_fired()?;
+            promises.part = "dashboard";
+            let dashboard = serde_json::from_slice(&fs::read(files.join("dashboard.json"))?)?;
+            query_panels(&dashboard, &prometheus, promises)?;
+        } else {
+            trial.run(&arguments.faults, &secrets, s3)?;
+        }
     }
     drop(prometheus);
     replicas::finish(cluster, promises)
@@ -171,7 +189,8 @@ fn stay_healthy(
     Ok(())
 }
 
-/// Each query must have had data at some time, with the label that its legend names.
+/// Each query must have had data at some time, with the label that its legend names. It must
+/// have none when a filter leaves only the other programs.
 fn query_panels(
     dashboard: &Value,
     prometheus: &Prometheus,
@@ -179,20 +198,27 @@ fn query_panels(
 ) -> Result<(), Failure> {
     let mut queries = 0;
     let mut empty = Vec::new();
+    let mut foreign = Vec::new();
+    let only_others = format!("{{namespace=\"{OTHER_NAMESPACE}\", ");
     for target in items(&dashboard["panels"]).flat_map(|panel| items(&panel["targets"])) {
         let written = target["expr"].as_str().ok_or("a panel has no query")?;
         let variables = [("$job", JOB), ("$instance", ".*"), ("$__rate_interval", "10s")];
         let fill = |text: String, (name, value)| text.replace(name, value);
-        let series =
-            prometheus.series_with_data(&variables.into_iter().fold(written.into(), fill))?;
+        let query = variables.into_iter().fold(written.into(), fill);
+        let series = prometheus.series_with_data(&query)?;
         let legend = target["legendFormat"].as_str().unwrap_or_default();
         let mut names = legend.split("{{").skip(1).filter_map(|rest| rest.split("}}").next());
         if series.is_empty() || !names.all(|name| series.iter().all(|it| it.contains_key(name))) {
             empty.push(written);
         }
+        if !prometheus.series_with_data(&query.replace('{', &only_others))?.is_empty() {
+            foreign.push(written);
+        }
         queries += 1;
     }
     promises.at_least("queries", f64::from(queries), 1.0, "");
     promises.row("queries without data", format!("{empty:?}"), "none".into(), empty.is_empty());
+    let what = "queries that show other programs";
+    promises.row(what, format!("{foreign:?}"), "none".into(), foreign.is_empty());
     Ok(())
 }

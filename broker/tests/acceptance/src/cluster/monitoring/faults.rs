@@ -13,8 +13,8 @@ use ringlog_testkit::{Failure, eventually, process};
 use ringlog_wire::api::delete_groups::{self, DeleteGroupsRequest, DeleteGroupsResponse};
 use ringlog_wire::api::offset_commit::OffsetCommitResponse;
 
-use super::prometheus::Prometheus;
-use super::{LEDGER, ORDERS, start_consumer, write};
+use super::prometheus::{NAMESPACE, Prometheus};
+use super::{LEDGER, ORDERS, instance, start_consumer, write};
 use crate::cluster::harness::{Cluster, Kind, require, words};
 use crate::cluster::secured;
 use crate::cluster::secured::Secrets;
@@ -38,32 +38,62 @@ const FIRST_SEGMENT: &str = "00000000000000000000.log";
 const BACKLOG: u64 = 120_000;
 /// A third of this many groups takes more than all memory of a shard.
 const LEFTOVER_GROUPS_MAX: usize = 5000;
+/// The restarts that the rule about a crash loop needs.
+const RESTARTS: usize = 4;
+
+/// The faults, in the order of a whole run. Each is the method of [`Trial`] with the same name.
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub enum Fault {
+    CrashLoop,
+    DamagedSegment,
+    LockedSegment,
+    StoppedConsumer,
+    FullDisk,
+    DeadNodes,
+    FailedReplacement,
+    LeftoverGroups,
+    DeadBucket,
+    BadCertificates,
+}
 
 /// A cluster, its Prometheus, and the alerts that have fired for their faults.
 pub struct Trial<'a, 'p> {
     pub cluster: &'a mut Cluster<'p>,
     pub prometheus: &'a Prometheus,
     pub promises: &'a mut Promises,
+    /// Reads [`ORDERS`] in a group.
+    pub consumer: Subprocess,
     pub fired: BTreeSet<String>,
 }
 
 impl Trial<'_, '_> {
-    /// Causes and repairs every fault. `consumer` reads [`ORDERS`] in a group.
-    pub fn run(
-        &mut self,
-        consumer: Subprocess,
-        secrets: &Secrets,
-        s3: &mut S3,
-    ) -> Result<(), Failure> {
-        self.broken_files()?;
-        let _consumer = self.stopped_consumer(consumer)?;
-        self.full_disk()?;
-        self.dead_nodes()?;
-        self.leftover_groups(secrets)?;
-        self.dead_bucket(s3)?;
-        self.bad_certificates(secrets)?;
+    /// Causes and repairs each fault. Afterwards all alerts must end.
+    pub fn run(&mut self, faults: &[Fault], secrets: &Secrets, s3: &mut S3) -> Result<(), Failure> {
+        for fault in faults {
+            match fault {
+                Fault::CrashLoop => self.crash_loop(),
+                Fault::DamagedSegment => self.damaged_segment(),
+                Fault::LockedSegment => self.locked_segment(),
+                Fault::StoppedConsumer => self.stopped_consumer(),
+                Fault::FullDisk => self.full_disk(),
+                Fault::DeadNodes => self.dead_nodes(),
+                Fault::FailedReplacement => self.failed_replacement(),
+                Fault::LeftoverGroups => self.leftover_groups(secrets),
+                Fault::DeadBucket => self.dead_bucket(s3),
+                Fault::BadCertificates => self.bad_certificates(secrets),
+            }?;
+        }
+        let elsewhere = format!("ALERTS{{namespace!=\"{NAMESPACE}\"}}");
+        let foreign = self.prometheus.series_with_data(&elsewhere)?;
+        let what = "alerts outside the cluster's namespace";
+        self.promises.row(what, format!("{foreign:?}"), "none".into(), foreign.is_empty());
+        let rules = self.prometheus.rules()?;
+        self.await_silence(&Vec::from_iter(rules.keys().map(String::as_str)))
+    }
+
+    /// Checks that no rule lacks a fault.
+    pub fn check_all_fired(self) -> Result<(), Failure> {
         let names: Vec<_> = self.prometheus.rules()?.into_keys().collect();
-        self.await_silence(&names.iter().map(String::as_str).collect::<Vec<_>>())?;
         let untried: Vec<_> = names.iter().filter(|it| !self.fired.contains(*it)).collect();
         let what = "alerts that no fault has tried";
         self.promises.row(what, format!("{untried:?}"), "none".into(), untried.is_empty());
@@ -104,16 +134,35 @@ impl Trial<'_, '_> {
         Ok(())
     }
 
-    /// One segment has a flipped bit, and another cannot be written.
-    fn broken_files(&mut self) -> Result<(), Failure> {
+    /// Node 3 is killed again and again, but answers a scrape each time.
+    fn crash_loop(&mut self) -> Result<(), Failure> {
+        let prometheus = self.prometheus;
+        let node = instance(self.cluster, 3);
+        let start_time = format!("process_start_time_seconds{{instance=\"{node}\"}}");
+        self.expect(&["RinglogNodeRestarting"], |cluster| {
+            for _ in 0..RESTARTS {
+                cluster.kill_broker(3)?;
+                cluster.spawn_broker(3, Kind::Ringlog)?;
+                cluster.wait_until("Prometheus has scraped the new process", |cluster| {
+                    let page = Page::scrape(cluster.http_address(3))?;
+                    let started = page.sum("process_start_time_seconds", &[]);
+                    let found = prometheus.query(&format!("{start_time} == {started}"))?;
+                    require(!found.is_empty(), "it lacks the new start time")
+                })?;
+            }
+            Ok(())
+        })?;
+        self.cluster.await_serving(3)?;
+        self.cluster.elect_preferred()
+    }
+
+    /// A segment has a flipped bit.
+    fn damaged_segment(&mut self) -> Result<(), Failure> {
         write(self.cluster, "rot", "--messages 1000")?;
-        let data = self.cluster.data(1);
-        let locked = data.join(format!("{ORDERS}-0")).join(FIRST_SEGMENT);
-        let chattr = |flag| process::output_of(Command::new("chattr").arg(flag).arg(&locked));
-        self.expect(&["RinglogDamagedRecords", "RinglogReplicasOffline"], |cluster| {
+        self.expect(&["RinglogDamagedRecords"], |cluster| {
             // The restart empties the broker's cache.
             cluster.stop_broker(1)?;
-            let damaged = data.join("rot-0").join(FIRST_SEGMENT);
+            let damaged = cluster.data(1).join("rot-0").join(FIRST_SEGMENT);
             let file = OpenOptions::new().read(true).write(true).open(damaged)?;
             let mut byte = [0];
             file.read_exact_at(&mut byte, 1000)?;
@@ -121,7 +170,16 @@ impl Trial<'_, '_> {
             cluster.start_broker(1, Kind::Ringlog)?;
             cluster.elect_preferred()?;
             let read = format!("-C -b {} -t rot -e -q -f %o", cluster.bootstrap());
-            process::run("kcat", words(&read))?;
+            process::run("kcat", words(&read)).map(drop)
+        })
+    }
+
+    /// A segment cannot be written.
+    fn locked_segment(&mut self) -> Result<(), Failure> {
+        write(self.cluster, ORDERS, "--messages 3000")?;
+        let locked = self.cluster.data(1).join(format!("{ORDERS}-0")).join(FIRST_SEGMENT);
+        let chattr = |flag| process::output_of(Command::new("chattr").arg(flag).arg(&locked));
+        self.expect(&["RinglogReplicasOffline"], |cluster| {
             cluster.stop_broker(1)?;
             chattr("+i")?;
             cluster.start_broker(1, Kind::Ringlog)?;
@@ -132,13 +190,14 @@ impl Trial<'_, '_> {
         self.cluster.elect_preferred()
     }
 
-    /// The group's only consumer stops. Returns the one that replaces it.
-    fn stopped_consumer(&mut self, mut consumer: Subprocess) -> Result<Subprocess, Failure> {
+    /// The group's only consumer stops.
+    fn stopped_consumer(&mut self) -> Result<(), Failure> {
+        self.consumer.terminate()?;
         self.expect(&["RinglogConsumerLag"], |cluster| {
-            consumer.terminate()?;
             write(cluster, ORDERS, &format!("--messages {BACKLOG}"))
         })?;
-        start_consumer(self.cluster)
+        self.consumer = start_consumer(self.cluster)?;
+        Ok(())
     }
 
     /// Another program fills the volume of broker 2.
@@ -208,6 +267,26 @@ impl Trial<'_, '_> {
         for id in [2, 3] {
             self.cluster.start_broker(id, Kind::Ringlog)?;
         }
+        self.cluster.elect_preferred()
+    }
+
+    /// The pod of node 3 is replaced by one that never answers. Only the new pod may be reported.
+    fn failed_replacement(&mut self) -> Result<(), Failure> {
+        let prometheus = self.prometheus;
+        let address = self.cluster.http_address(3);
+        let labels = [("instance", "new-pod"), ("app_kubernetes_io_name", "ringlog")];
+        self.expect(&["RinglogNodeDown"], |cluster| {
+            cluster.stop_broker(3)?;
+            prometheus.discover(address, &labels)?;
+            cluster.wait_until("only the new pod counts as down", |_| {
+                let alerts = prometheus.query("ALERTS{alertname=\"RinglogNodeDown\"}")?;
+                let down = Vec::from_iter(alerts.iter().map(|(labels, _)| &labels["instance"]));
+                require(down == ["new-pod"], format!("these do: {down:?}"))
+            })?;
+            Ok(())
+        })?;
+        self.cluster.start_broker(3, Kind::Ringlog)?;
+        prometheus.discover(address, &[])?;
         self.cluster.elect_preferred()
     }
 

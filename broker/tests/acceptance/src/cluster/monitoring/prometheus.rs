@@ -2,17 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringlog_testkit::process::{Plan, Server};
 use ringlog_testkit::{Failure, eventually, free_ports, http, now_ms};
 use serde_json::{Value, json};
 
-/// The name of the scrape job.
-pub const JOB: &str = "ringlog";
+/// The name of the scrape job, which Ringlog shares with other programs.
+pub const JOB: &str = "kubernetes-pods";
+/// The label `namespace` of the nodes.
+pub const NAMESPACE: &str = "streaming";
+/// The label `namespace` of the other programs. Each is a node that is scraped a second time,
+/// without the metrics `ringlog_*`. So it looks like an Apache broker with the same faults.
+pub const OTHER_NAMESPACE: &str = "other";
 /// All durations of the rules are divided by this. Nothing else in them is changed.
-const SPEEDUP: u64 = 30;
+const SPEEDUP: u64 = 40;
 
 /// The labels of one series.
 pub type Labels = BTreeMap<String, String>;
@@ -20,18 +26,30 @@ pub type Labels = BTreeMap<String, String>;
 /// The running server.
 pub struct Prometheus {
     server: Server,
+    /// Holds one file of service discovery for each node.
+    targets: PathBuf,
     started_ms: i64,
 }
 
 impl Prometheus {
-    /// Starts the server with its files in `folder`. `targets` are `HOST:PORT`.
-    pub fn start(folder: &Path, rules: &Path, targets: &[String]) -> Result<Self, Failure> {
+    /// Starts the server with its files in `folder`. It has no targets yet.
+    pub fn start(folder: &Path, rules: &Path) -> Result<Self, Failure> {
         fs::write(folder.join("alerts.yml"), sped_up(&fs::read_to_string(rules)?)?)?;
+        let targets = folder.join("targets");
+        fs::create_dir(&targets)?;
         // JSON is YAML.
         let config = json!({
             "global": {"scrape_interval": "2s", "evaluation_interval": "1s"},
             "rule_files": ["alerts.yml"],
-            "scrape_configs": [{"job_name": JOB, "static_configs": [{"targets": targets}]}],
+            "scrape_configs": [{
+                "job_name": JOB,
+                "file_sd_configs": [{"files": ["targets/*.json"]}],
+                "metric_relabel_configs": [{
+                    "action": "drop",
+                    "source_labels": ["namespace", "__name__"],
+                    "regex": format!("{OTHER_NAMESPACE};ringlog_.*"),
+                }],
+            }],
         });
         fs::write(folder.join("prometheus.yml"), config.to_string())?;
         let address = free_ports(1);
@@ -43,9 +61,21 @@ impl Prometheus {
         ];
         let log = folder.join("prometheus.log");
         let server = Server::start(Plan { name: "Prometheus", command, cpus: "", address, log })?;
-        let prometheus = Prometheus { server, started_ms: now_ms() };
+        let prometheus = Prometheus { server, targets, started_ms: now_ms() };
         eventually(|| prometheus.query("up"))?;
         Ok(prometheus)
+    }
+
+    /// Scrapes a node with these further labels. That replaces the node's earlier target.
+    pub fn discover(&self, node: SocketAddr, labels: &[(&str, &str)]) -> Result<(), Failure> {
+        let mut labels = BTreeMap::from_iter(labels.iter().copied());
+        labels.insert("namespace", NAMESPACE);
+        let other = json!({"namespace": OTHER_NAMESPACE, "instance": format!("other-{node}")});
+        let groups = json!([
+            {"targets": [node], "labels": labels},
+            {"targets": [node], "labels": other},
+        ]);
+        Ok(fs::write(self.targets.join(format!("{node}.json")), groups.to_string())?)
     }
 
     /// Calls the HTTP API and returns the `data` of its answer.
@@ -128,12 +158,15 @@ fn sped_up(rules: &str) -> Result<String, Failure> {
         let mut changed = pieces.next().unwrap_or_default().to_string();
         for piece in pieces {
             let (duration, rest) = piece.split_once(close).ok_or("a duration has no end")?;
-            let seconds = match (duration.strip_suffix('m'), duration.strip_suffix('h')) {
-                (Some(minutes), _) => minutes.parse::<u64>()? * 60,
-                (_, Some(hours)) => hours.parse::<u64>()? * 3600,
-                _ => return Err(format!("expected minutes or hours, found {duration}").into()),
+            let count = duration.trim_end_matches(char::is_alphabetic);
+            let unit_seconds = match &duration[count.len()..] {
+                "m" => 60,
+                "h" => 3600,
+                "d" => 86_400,
+                _ => return Err(format!("expected the unit m, h or d in {duration}").into()),
             };
-            changed += &format!("{open}{}s{close}{rest}", seconds / SPEEDUP);
+            let seconds = count.parse::<u64>()? * unit_seconds;
+            changed += &format!("{open}{}s{close}{rest}", seconds.div_ceil(SPEEDUP));
         }
         text = changed;
     }
