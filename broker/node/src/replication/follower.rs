@@ -58,19 +58,23 @@ impl Follower {
         [self.followed.schedule.resume_at(), transport]
     }
 
-    fn has_partitions(&self) -> bool {
+    fn has_work(&mut self, now: Instant) -> bool {
         let has_streams = self.receiving.as_ref().is_some_and(|it| it.receiver.has_streams());
-        has_streams || self.fetching.has_partitions()
+        self.followed.schedule.has_due(now) || has_streams || self.fetching.has_partitions()
     }
 
     /// Sends what is due.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         let cluster = &cx.shared.cluster;
         let broker_epoch = cluster.broker_epoch().filter(|_| !cx.world.stopping);
-        let has_work = self.followed.schedule.has_due(cx.core.now()) || self.has_partitions();
+        let has_work = self.has_work(cx.core.now());
         // An open link sends keepalives even if it has no stream.
         let has_work = (has_work || self.receiving.is_some()) && broker_epoch.is_some();
+        let failures = self.link.failures();
         let is_ready = self.link.poll(cx.core, &cluster.resolver, has_work);
+        if self.link.failures() > failures {
+            self.note_failure(cx, "its name cannot be resolved, or no socket can be opened");
+        }
         if !is_ready {
             return;
         }
@@ -112,16 +116,24 @@ impl Follower {
         }
     }
 
+    /// Counts a failed connection. In a row of failures, ever fewer are logged.
+    fn note_failure(&self, cx: &mut Context<'_>, why: &str) {
+        cx.counters.replication.connection_failures += 1;
+        let failures = self.link.failures();
+        let is_news = failures == 1 || (failures >= 8 && failures.is_power_of_two());
+        if is_news && cx.log_limiter.allow() {
+            let leader = self.followed.leader;
+            let address = self.link.address().map(tracing::field::display);
+            tracing::warn!(leader, address, why, "cannot replicate from a leader: retrying");
+        }
+    }
+
     /// The connection has ended. Its partitions start again on the next one.
     pub fn closed(&mut self, cx: &mut Context<'_>, why: CloseReason) {
         if let Some(why) = self.link.closed(cx.core.now(), why)
-            && self.has_partitions()
+            && self.has_work(cx.core.now())
         {
-            cx.counters.replication.connection_failures += 1;
-            if self.link.failures() == 1 && cx.log_limiter.allow() {
-                let leader = self.followed.leader;
-                tracing::warn!(leader, why, "cannot replicate from a leader: retrying");
-            }
+            self.note_failure(cx, &why);
         }
         self.fetching.reset(&mut self.followed);
         if let Some(receiving) = self.receiving.take() {
