@@ -11,7 +11,7 @@ mod common;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use common::client::{Client, Topic, fetch_request, offsets_request, produce_request};
 use common::exposition::scrape;
