@@ -13,6 +13,7 @@
 //! The stop is Kafka's (`broker/KRAFT.md` A5): the logs are closed, the checkpoints are written,
 //! and the marker of a clean stop comes last.
 
+mod address;
 mod certificates;
 mod controller;
 mod copies;
@@ -108,6 +109,8 @@ struct Starting {
     http: Option<Http>,
     status: Arc<SharedStatus>,
     data: DataDir,
+    /// Whether this start has to format the data directory.
+    was_blank: bool,
     further: FurtherDirs,
     volume: Arc<Volume>,
     space: Arc<DiskSpace>,
@@ -137,6 +140,7 @@ impl Starting {
             http,
             status,
             data,
+            was_blank: contents.is_none(),
             further,
             volume,
             space,
@@ -154,6 +158,7 @@ impl Starting {
         cluster: Arc<Cluster>,
         membership: join::MembershipHandle,
     ) -> anyhow::Result<Server> {
+        address::record(&self);
         let Starting { config, clocks, begun, http, status, data, volume, space, lock, .. } = self;
         // The listeners begin with the stores that dynamic settings name.
         config.tls.reconfigure(image, config.node_id);
@@ -227,6 +232,8 @@ fn log_serving(config: &Config, backend: Backend, partitions: usize, elapsed: Du
         shards = config.shards,
         io_backend = backend.name(),
         durability = config.durability.name(),
+        memory = config.memory_per_shard * config.shards as u64,
+        journal_size = config.journal_bytes,
         partitions,
         elapsed_ms = elapsed.as_millis() as u64,
         data_dir = config.data_dir.display().to_string(),
@@ -323,7 +330,7 @@ impl Server {
         Box::new(move || cluster.post(MembershipMessage::Stop))
     }
 
-    /// Whether the broker has been unfenced, and so reads its clients' requests.
+    /// Whether the broker has begun to read its clients' requests.
     pub fn has_served(&self) -> bool {
         self.status.lock().has_served
     }

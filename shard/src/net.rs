@@ -3,7 +3,7 @@
 //! is here.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::{Duration, Instant};
 
 /// How long to retry binding a port that is in use, and how often.
@@ -41,6 +41,19 @@ pub fn connect(to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     stream.set_write_timeout(Some(timeout))?;
     stream.set_nodelay(true)?;
     Ok(stream)
+}
+
+/// The address from which this machine sends along its default route, if it has such a route.
+pub fn own_ip() -> Option<IpAddr> {
+    crate::seam::simulated!(sim::own_ip());
+    // Connecting a UDP socket chooses a route, and sends nothing. The destinations are reserved for
+    // documentation (RFC 5737 and RFC 3849).
+    let source = |any: &str, far: &str| {
+        let socket = UdpSocket::bind(any).ok()?;
+        socket.connect(far).ok()?;
+        Some(socket.local_addr().ok()?.ip())
+    };
+    source("0.0.0.0:0", "203.0.113.1:9").or_else(|| source("[::]:0", "[2001:db8::1]:9"))
 }
 
 /// Looks `host` up on a new thread, so that a slow name delays no other name. That thread calls

@@ -22,6 +22,10 @@ const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareRepl
 /// The longest cluster id in bytes. The ids that Kafka's tools make have 22.
 const CLUSTER_ID_BYTES_MAX: usize = 255;
 
+/// The default of `--new-address-wait-seconds`. Kubernetes' DNS and Java each keep an address for 30
+/// seconds, and a pod's name changes a moment after the pod has started.
+const NEW_ADDRESS_WAIT_SECONDS: u16 = 35;
+
 /// Settings that are 1 on a single node, with Kafka's defaults for a cluster.
 const REPLICA_COUNTS: [(&str, &str); 6] = [
     ("default.replication.factor", "1"),
@@ -66,6 +70,8 @@ pub struct ClusterConfig {
     pub selects_by_rack: bool,
     /// Whether this broker offers and uses peer links (`--replication push`).
     pub pushes: bool,
+    /// `--new-address-wait-seconds`.
+    pub new_address_wait: Duration,
 }
 
 /// The configuration of a node's controller.
@@ -175,6 +181,7 @@ pub(crate) fn resolve(
             report.problem(place, format!("{longer} must be above replica.fetch.wait.max.ms"));
         }
     }
+    let wait_seconds = sources.flags.new_address_wait_seconds.unwrap_or(NEW_ADDRESS_WAIT_SECONDS);
     ClusterConfig {
         controllers,
         listener,
@@ -191,5 +198,6 @@ pub(crate) fn resolve(
         socket_timeout: span("replica.socket.timeout.ms"),
         selects_by_rack: selector.is_some(),
         pushes: sources.flags.replication != Some(Replication::Fetch),
+        new_address_wait: Duration::from_secs(wait_seconds.into()),
     }
 }

@@ -194,6 +194,11 @@ pub struct Flags {
     /// How this broker exchanges records with other replicas [default: push]
     #[arg(long, env = "RINGLOG_REPLICATION", help_heading = CLUSTER)]
     pub replication: Option<Replication>,
+    /// For how many seconds a node that restarts at a new IP address leaves its partitions to the
+    /// other nodes. Give a little more than DNS caches keep the old address [default: 35]
+    #[arg(long, env = "RINGLOG_NEW_ADDRESS_WAIT_SECONDS", value_name = "SECONDS")]
+    #[arg(help_heading = CLUSTER)]
+    pub new_address_wait_seconds: Option<u16>,
     /// The directory that holds the data, or one on each disk with commas between them. The broker
     /// locks them, so that no other process can use them [default: ./ringlog-data]
     #[arg(long, env = "RINGLOG_DATA_DIR", value_name = "DIR", help_heading = STORAGE)]
@@ -308,6 +313,9 @@ impl Flags {
             add_user: self.add_user.or(weaker.add_user),
             add_user_password_file: self.add_user_password_file.or(weaker.add_user_password_file),
             replication: self.replication.or(weaker.replication),
+            new_address_wait_seconds: self
+                .new_address_wait_seconds
+                .or(weaker.new_address_wait_seconds),
             shards: self.shards.or(weaker.shards),
             cpus: self.cpus.or(weaker.cpus),
             durability: self.durability.or(weaker.durability),

@@ -18,7 +18,7 @@ use ringlog_metrics::offline::Cause;
 use ringlog_metrics::outcomes::{Failing, LATE, Symptom};
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::snapshot::{LogDirFigures, shortages};
-use ringlog_metrics::status::{ControllerOutage, Findings, ProcessStatus};
+use ringlog_metrics::status::{ControllerOutage, Findings, NewAddress, ProcessStatus};
 use ringlog_metrics::waits::{Wait, Waiting};
 use ringlog_partition::tier::replica::Problem;
 use serde_json::{Value, json};
@@ -101,6 +101,7 @@ const HEALTH_CHECKS: &[Check] = &[
 
 /// What `/health` mentions without failing, because ordinary clients are still served.
 const WARNINGS: &[Check] = &[
+    new_address,
     long_waits,
     filling_coordinators,
     many_partitions,
@@ -129,7 +130,8 @@ pub struct Verdict {
 impl Verdict {
     /// Runs the checks. `word` is the status if none of them finds anything.
     fn of(survey: &Survey, checks: &[Check], word: &str) -> Verdict {
-        let reasons = survey.run(checks);
+        let mut reasons = survey.run(checks);
+        reasons.dedup();
         let is_good = reasons.is_empty();
         let opening = survey.status.opening;
         let mut body = match survey.shards {
@@ -183,9 +185,18 @@ pub fn ready(survey: &Survey) -> Verdict {
     Verdict::of(survey, READINESS_CHECKS, "ready")
 }
 
-/// Whether this process is ready, and its replicas are in sync. Then the next node may restart.
+/// Whether this process is ready, its replicas are in sync, and the others can find it. Then the
+/// next node may restart.
 pub fn caught_up(survey: &Survey) -> Verdict {
-    Verdict::of(survey, &[READINESS_CHECKS, &[replicas_behind]].concat(), "caught up")
+    Verdict::of(survey, &[READINESS_CHECKS, &[new_address, replicas_behind]].concat(), "caught up")
+}
+
+fn new_address(survey: &Survey) -> Vec<String> {
+    let Some(NewAddress { ip, .. }) = survey.status.new_address else { return Vec::new() };
+    vec![format!(
+        "This node has started at {ip}, and DNS caches may still have an older address. Do not stop \
+         another node until --new-address-wait-seconds have passed."
+    )]
 }
 
 fn replicas_behind(survey: &Survey) -> Vec<String> {
@@ -286,7 +297,8 @@ fn missing_controller(survey: &Survey) -> Vec<String> {
 fn fenced(survey: &Survey) -> Vec<String> {
     problem_if(
         survey.any_shard(|shard| shard.is_fenced && !shard.is_leaving)
-            && !survey.status.fitness.is_down(),
+            && !survey.status.fitness.is_down()
+            && survey.status.new_address.is_none(),
         "This broker is fenced, so it leads no partitions. That is normal for a moment after a \
          start. If it lasts, the controller does not get this broker's heartbeats: check the \
          network and the broker's log.",
@@ -590,6 +602,8 @@ fn out_of_service(survey: &Survey) -> Vec<String> {
         vec!["The broker is stopping.".into()]
     } else if waits_for_controller {
         Vec::new()
+    } else if survey.status.new_address.is_some() && survey.any_shard(|shard| shard.is_fenced) {
+        new_address(survey)
     } else {
         fenced(survey)
     }
@@ -743,5 +757,17 @@ mod tests {
         assert!(ready(&survey).is_good);
         assert!(!ready(&Survey { was_ready: false, ..survey.clone() }).is_good);
         assert!(!ready(&Survey { status: ProcessStatus::default(), ..survey }).is_good);
+    }
+
+    #[test]
+    fn a_node_with_a_new_address_is_healthy_but_holds_up_a_rolling_restart() {
+        let address = NewAddress { ip: [10, 0, 0, 7].into(), known_at: ringlog_client::now() };
+        let verdicts = |snapshot| {
+            let mut survey = Survey { shards: 1, snapshots: vec![snapshot], ..Survey::default() };
+            survey.status.new_address = Some(address);
+            [health, ready, caught_up].map(|probe| probe(&survey).is_good)
+        };
+        assert_eq!(verdicts(Snapshot { is_fenced: true, ..shard(0) }), [true, false, false]);
+        assert_eq!(verdicts(shard(0)), [true, true, false]);
     }
 }

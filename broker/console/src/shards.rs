@@ -219,7 +219,9 @@ impl Shards {
     fn take_survey(&self, detail: Detail) -> Survey {
         let shards = self.shards();
         let snapshots = self.ask(detail);
-        Survey { shards, snapshots, status: self.status.lock().clone(), was_ready: self.was_ready }
+        let mut status = self.status.lock().clone();
+        status.expire_new_address((self.clocks.now)());
+        Survey { shards, snapshots, status, was_ready: self.was_ready }
     }
 
     /// Collects the snapshots of the shards that answer in time, sorted by shard.

@@ -217,6 +217,8 @@ fn membership(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
         help,
         u64::from(status.fitness.problem().is_some()),
     );
+    let help = "1 while this node waits for DNS caches to learn its new IP address.";
+    text.gauge("ringlog_cluster_address_is_new", help, u64::from(status.new_address.is_some()));
     let help = "Problems in /health about missing retention settings or unenforced ACLs.";
     text.gauge(
         "ringlog_configuration_problems",

@@ -2,7 +2,9 @@
 //! before the shards run.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use ringlog_controller::decisions::Balancing;
 use ringlog_metadata::cluster::fitness::Fitness;
@@ -19,6 +21,15 @@ pub struct ControllerOutage {
     pub last_tried: String,
     /// What went wrong with that controller.
     pub why: String,
+}
+
+/// The node has started at an address that DNS caches may not have yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NewAddress {
+    /// The address.
+    pub ip: IpAddr,
+    /// When those caches have expired.
+    pub known_at: Instant,
 }
 
 /// How far a starting broker is with opening its logs.
@@ -195,8 +206,10 @@ pub struct ProcessStatus {
     pub controller: Option<ControllerStatus>,
     /// All zero until the broker begins to open its logs.
     pub opening: OpeningProgress,
-    /// Whether the broker has been unfenced since its start, and so reads its clients' requests.
+    /// Whether the broker has begun to read its clients' requests.
     pub has_served: bool,
+    /// Present from the start until [`ProcessStatus::expire_new_address`] removes it.
+    pub new_address: Option<NewAddress>,
     /// Whether the broker can write.
     pub fitness: Fitness,
     /// What the shards use, or the controller while there are no shards.
@@ -220,6 +233,11 @@ pub struct ProcessStatus {
 }
 
 impl ProcessStatus {
+    /// Forgets that the node's address is new, if everybody knows it by `now`.
+    pub fn expire_new_address(&mut self, now: Instant) {
+        self.new_address.take_if(|it| it.known_at <= now);
+    }
+
     /// Why this node's controller has stopped, if it is the only voter. Only a restart brings an
     /// active controller back then.
     pub fn final_failure(&self) -> Option<&str> {

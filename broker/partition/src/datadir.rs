@@ -12,6 +12,7 @@
 //! ringlog.producers       what a clean stop knew of idempotent producers beyond Kafka's snapshots
 //! ringlog.reserve         no content: disk space to give up when the volume is full
 //! ringlog.spare           any content: an inode to use when the volume has none left
+//! ringlog.address         in a cluster with host names: the node's IP address, and since when
 //! ringlog.survey          in a cluster: the retention settings that other brokers have told
 //! ```
 //!

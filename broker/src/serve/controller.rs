@@ -431,12 +431,9 @@ impl ControllerServer {
         if contents.is_none() {
             contents = Founding::begin(&starting, &controller)?.finish(&starting, true)?;
         }
-        let thread = run(
-            &starting,
-            &controller,
-            &contents.context("the data directory is empty")?,
-            random_uuid(),
-        )?;
+        let contents = contents.context("the data directory is empty")?;
+        super::address::record(&starting);
+        let thread = run(&starting, &controller, &contents, random_uuid())?;
         let data_dir = starting.config.data_dir.display().to_string();
         let io_backend = starting.status.lock().io_backend.map(Backend::name);
         tracing::info!(

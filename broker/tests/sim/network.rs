@@ -5,12 +5,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, Listener};
 use ringlog_wire::api::api_versions::{self, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame, header};
 
-use crate::cluster::broker::Broker;
+use crate::cluster::broker::{Broker, log_dir};
 use crate::failover::{Story, tell_with};
 use crate::quorum::{CONTROLLER_PORT, Nodes};
 use crate::stories::seconds;
@@ -169,6 +170,47 @@ fn restarts_of_the_active_controller_with_new_addresses_fence_no_other_broker() 
             story.start(victim);
             story.cluster.heal().await;
         }
+    });
+}
+
+/// Restarts a node as if it had been at [`VANISHED`]. Its name leads there for `cached` longer.
+async fn replace_pod(story: &Story, id: i32, cached: Duration) {
+    let node = story.node(id);
+    node.stop().await;
+    let residence = format!("{VANISHED} 0");
+    let write = || DataDir::create(log_dir(0))?.replace("ringlog.address", residence.as_bytes());
+    node.machine.inspect(write).unwrap();
+    set_name(id, VANISHED);
+    let ip = node.machine.ip();
+    sim::spawn(async move {
+        sim::sleep(cached).await;
+        set_name(id, ip);
+    });
+    story.start(id);
+}
+
+#[test]
+fn a_rolling_update_behind_a_dns_cache_delays_no_write() {
+    tell(async |story| {
+        for id in [3, 2, 1] {
+            replace_pod(&story, id, seconds(30)).await;
+            let took = story.write_everywhere(id % 3 + 1).await;
+            assert!(took < seconds(1), "{took:?}");
+            story.cluster.heal().await;
+        }
+    });
+}
+
+#[test]
+fn a_broker_with_a_new_address_names_the_others_and_joins_as_soon_as_it_is_needed() {
+    tell(async |story| {
+        replace_pod(&story, 1, Duration::ZERO).await;
+        sim::sleep(seconds(5)).await;
+        let metadata = Nodes::metadata(&mut story.client(), story.node(1)).await.unwrap();
+        assert_eq!(Vec::from_iter(metadata.brokers.iter().map(|it| it.node_id)), [2, 3]);
+        story.node(2).crash(Crash::Kill);
+        let took = story.write_everywhere(3).await;
+        assert!(took < seconds(3), "{took:?}");
     });
 }
 

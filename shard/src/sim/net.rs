@@ -124,6 +124,11 @@ pub(crate) fn look_up(host: String, port: u16, done: impl FnOnce(Vec<SocketAddr>
     super::process::execute_at(NOW.get() + latency, move || done(Vec::from_iter(found)));
 }
 
+/// The address of the executing machine.
+pub(crate) fn own_ip() -> Option<IpAddr> {
+    super::CURRENT.get().map(super::Machine::ip)
+}
+
 /// Delays all traffic between two addresses until `span` has passed.
 pub fn partition(one: IpAddr, other: IpAddr, span: Duration) {
     cut(one, other, span);

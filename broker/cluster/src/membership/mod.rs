@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::outcome::Failure;
 use ringlog_dirs::log_dirs::LogDirs;
-use ringlog_metadata::cluster::admission;
 use ringlog_metadata::cluster::admission::{Applicant, NotAdmitted};
 use ringlog_metadata::cluster::balance::{self, Collector, Disks};
 use ringlog_metadata::cluster::directories::{Directories, is_cordoned};
@@ -27,6 +26,7 @@ use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_metadata::cluster::membership::{Membership, Phase, RegistrationError, Request};
 use ringlog_metadata::cluster::observer::ObserverError;
 use ringlog_metadata::cluster::survey::Answers;
+use ringlog_metadata::cluster::{admission, availability};
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Delta, DeltaQueue, Image, TopicPartition};
 use ringlog_metrics::change_log::log_brokers;
@@ -115,8 +115,8 @@ struct Shards {
     dirs: Arc<LogDirs>,
     /// Present until the shards serve clients.
     on_ready: Option<Box<dyn FnOnce() + Send>>,
-    /// The offset of the first image in which the broker was unfenced.
-    unfenced_offset: Option<i64>,
+    /// The offset of the first image with which the broker may serve clients.
+    serving_offset: Option<i64>,
     /// Whether the shards were told to stop. They get no more metadata.
     are_stopping: bool,
     usage: Collector,
@@ -146,11 +146,11 @@ impl Shards {
         }
     }
 
-    /// Lets the shards serve clients once they have applied an `image` in which the broker
-    /// `is_unfenced`.
-    fn begin_serving(&mut self, image: &Image, is_unfenced: bool, applied_offset: i64) {
-        self.unfenced_offset = self.unfenced_offset.or(is_unfenced.then_some(image.applied.offset));
-        if self.unfenced_offset.is_some_and(|offset| offset <= applied_offset)
+    /// Lets the shards serve clients once they have applied an `image` with which the broker
+    /// `may_serve`.
+    fn begin_serving(&mut self, image: &Image, may_serve: bool, applied_offset: i64) {
+        self.serving_offset = self.serving_offset.or(may_serve.then_some(image.applied.offset));
+        if self.serving_offset.is_some_and(|offset| offset <= applied_offset)
             && !self.are_stopping
             && let Some(on_ready) = self.on_ready.take()
         {
@@ -340,6 +340,24 @@ impl MembershipThread {
         core.now() + Duration::from_millis(wait_ms as u64)
     }
 
+    /// Ends the wait of a broker with a new address when the time is up, or when clients would fail
+    /// without this broker.
+    fn check_new_address(&mut self, now: Instant) {
+        let MembershipStart { status, statics, node_id, .. } = &self.start;
+        status.lock().expire_new_address(now);
+        if !self.membership.awaits_dns {
+            return;
+        }
+        let sources = ConfigSources { image: &self.image, statics, node_id: *node_id };
+        if status.lock().new_address.is_none() {
+            tracing::info!("DNS caches have this node's address by now: it takes partitions");
+            self.membership.awaits_dns = false;
+        } else if !availability::is_dispensable(sources) {
+            tracing::info!("the cluster needs this broker: it does not wait for DNS caches");
+            self.membership.awaits_dns = false;
+        }
+    }
+
     /// Finds the replicas that this broker has to give up or may take back.
     fn poll_replicas(&mut self, core: &mut MembershipCore, is_tick: bool) {
         let Some(shards) = &self.shards else { return };
@@ -410,7 +428,9 @@ impl MembershipThread {
         if let Some(holds) = self.surveyor.poll(core, cluster, &self.image, is_tick) {
             shards.broadcast(|| Notice::Holds(Arc::clone(&holds)));
         }
-        shards.begin_serving(&self.image, self.membership.is_unfenced(&self.image), applied_offset);
+        // A client that finds a broker which awaits the DNS must learn of the other brokers.
+        let may_serve = self.membership.is_unfenced(&self.image) || self.membership.awaits_dns;
+        shards.begin_serving(&self.image, may_serve, applied_offset);
         if let Some(epoch) = self.membership.epoch() {
             self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
         }
@@ -536,12 +556,13 @@ impl Service for MembershipThread {
                     offline,
                     dirs,
                     on_ready,
-                    unfenced_offset: None,
+                    serving_offset: None,
                     are_stopping: false,
                     usage: Collector::default(),
                 };
                 self.shards = Some(shards);
                 self.next_tick = None;
+                self.membership.awaits_dns = self.start.status.lock().new_address.is_some();
                 if self.membership.loaded(is_intact) {
                     tracing::warn!(
                         "records are missing from this broker's logs: its replicas have to catch \
@@ -611,6 +632,7 @@ impl Service for MembershipThread {
         let is_tick = self.next_tick.is_none_or(|at| at <= now);
         if is_tick {
             self.next_tick = Some(now + TICK);
+            self.check_new_address(now);
         }
         self.quorum.poll(core, &self.start.cluster.resolver);
         self.poll_replicas(core, is_tick);

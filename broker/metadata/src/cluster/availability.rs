@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::PartitionImage;
 use crate::image::NO_LEADER;
 use crate::rules::TopicRules;
 use crate::topic_config::ConfigSources;
+use crate::{BrokerImage, PartitionImage, TopicImage};
 
 /// How many partitions a [`PartitionList`] names. It only counts the others.
 const NAMED_MAX: usize = 10;
@@ -87,6 +87,18 @@ impl Unavailable {
         }
         found
     }
+}
+
+/// Whether the cluster serves its clients without this fenced broker: another broker is active,
+/// and each partition with a replica here takes writes.
+pub fn is_dispensable(sources: ConfigSources<'_>) -> bool {
+    let ConfigSources { image, node_id, .. } = sources;
+    let is_served = |topic: &TopicImage| {
+        let mut own = topic.partitions.values().filter(|it| it.replicas.contains(&node_id));
+        own.all(|it| it.leader != NO_LEADER && !is_under_min_isr(sources, &topic.name, it))
+    };
+    image.brokers.values().any(BrokerImage::is_active)
+        && image.topics.values().all(|topic| is_served(topic))
 }
 
 /// Whether a partition has fewer in-sync replicas than `min.insync.replicas`, and could have more.

@@ -110,6 +110,8 @@ pub struct Membership {
     log_ends: BTreeMap<(Uuid, i32), LogEnd>,
     /// Whether the running broker asks to be fenced, because it cannot serve.
     pub stands_aside: bool,
+    /// Whether the broker stays fenced after its start, because others may not find it yet.
+    pub awaits_dns: bool,
     /// The SCRAM user as whom the broker logs in to other brokers. The controller protects it.
     pub scram_user: Option<String>,
     /// The ids of the registered log directories that are absent.
@@ -138,6 +140,7 @@ impl Membership {
             duplicate_since_ms: None,
             log_ends: BTreeMap::new(),
             stands_aside: false,
+            awaits_dns: false,
             scram_user: None,
             offline_dirs: Vec::new(),
             cordoned: None,
@@ -170,6 +173,10 @@ impl Membership {
         self.own(image).is_some_and(|it| !it.fenced)
     }
 
+    fn wants_fence(&self) -> bool {
+        self.phase < Phase::Running || self.stands_aside || self.awaits_dns
+    }
+
     /// When the next request is due. `applied` is the last metadata offset on all shards.
     pub fn due_ms(&self, image: &Image, applied: i64) -> i64 {
         // Another broker's controlled shutdown ends only when all brokers have reported its offset.
@@ -187,7 +194,7 @@ impl Membership {
                     || self.last_heartbeat.should_shut_down
             }
             Phase::Loading => true,
-            Phase::Running => self.last_heartbeat.is_fenced == self.stands_aside && !is_awaited,
+            Phase::Running => self.last_heartbeat.is_fenced == self.wants_fence() && !is_awaited,
         };
         let has_caught_up = self.epoch.is_some_and(|it| self.reported_offset < it && it <= applied);
         let has_news = has_caught_up || self.phase > self.reported_phase.max(Phase::Loading);
@@ -241,7 +248,7 @@ impl Membership {
             broker_id: self.registration.broker_id,
             broker_epoch,
             current_metadata_offset: applied,
-            want_fence: self.phase < Phase::Running || self.stands_aside,
+            want_fence: self.wants_fence(),
             want_shut_down: self.phase == Phase::ShuttingDown,
             log_ends: self.wanted_log_ends(image),
             scram_user: self.scram_user.clone().unwrap_or_default(),
