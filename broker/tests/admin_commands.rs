@@ -137,3 +137,22 @@ fn uncommitted_messages_are_marked_and_a_hanging_transaction_is_aborted() {
     assert_eq!(marks(), "0 aborted 2 - 4 aborted 5 - ");
     assert_eq!(cli.out("consume t --read-committed --print offset"), "2\n5\n");
 }
+
+#[test]
+fn names_durations_and_addresses_are_accepted_as_people_type_them() {
+    let (broker, cli) = start(&[]);
+    cli.feed("produce t", b"x\n");
+    assert_eq!(cli.out("consume t --from-beginning --timeout 2m"), "x\n");
+    cli.fails("topic list --timeout 0s", 2, "at least 1 second");
+    cli.out("cluster status --wait 90s");
+    cli.fails("transaction list missing", 6, "missing");
+    let listener = Cli(format!("PLAINTEXT://:{}", broker.address().port()));
+    assert_eq!(listener.out("topic list"), "t\n");
+
+    cli.out("group reset a --topic t --to-earliest --yes");
+    cli.out("group reset --group b --topic t --to-earliest --yes");
+    assert_eq!(cli.out("group describe b"), cli.out("group describe --group b"));
+    cli.fails("group reset a --group b --to-latest", 2, "cannot be used with");
+    cli.fails("group delete", 2, "name the groups");
+    assert_eq!(cli.out("group delete a b"), "deleted group a\ndeleted group b\n");
+}

@@ -5,6 +5,8 @@ use std::time::Duration;
 use clap::Args;
 use ringlog_client::{Admin, Bootstrap, Result, Security};
 
+use crate::time;
+
 /// The options with which a command reaches a cluster.
 #[derive(Args, Clone, Debug)]
 pub struct ConnectArgs {
@@ -18,17 +20,18 @@ pub struct ConnectArgs {
         global = true
     )]
     bootstrap_server: String,
-    /// How long to wait for a broker, a leader or a coordinator
-    #[arg(
-        long,
-        value_name = "SECONDS",
-        default_value_t = 30,
-        value_parser = clap::value_parser!(u32).range(1..),
-        global = true
-    )]
+    /// How long to wait for a broker, a leader or a coordinator, such as 10s or 2m
+    #[arg(long, value_name = "DURATION", default_value = "30s", global = true)]
+    #[arg(value_parser = timeout_seconds)]
     timeout: u32,
     #[command(flatten)]
     security: SecurityArgs,
+}
+
+fn timeout_seconds(text: &str) -> anyhow::Result<u32> {
+    let seconds = time::parse_seconds(text)?;
+    anyhow::ensure!(seconds > 0, "expected at least 1 second");
+    Ok(seconds)
 }
 
 impl ConnectArgs {
@@ -64,11 +67,26 @@ impl SecurityArgs {
     /// # Errors
     /// The file or a store that it names cannot be used.
     pub fn bootstrap(&self, addresses: &str) -> Result<Bootstrap> {
-        let plain = Bootstrap::new(addresses);
-        let Some(path) = &self.command_config else { return Ok(plain) };
-        let warn = |warning| eprintln!("ringlog: {path}: {warning}");
-        let Security { tls, credentials } =
-            Security::read(path, warn).map_err(|error| error.about(path))?;
-        Ok(plain.with_tls(tls).with_credentials(credentials))
+        bootstrap(addresses, self.command_config.as_deref())
+    }
+}
+
+/// The brokers at `addresses`, with the security that the file `command_config` describes.
+pub(crate) fn bootstrap(addresses: &str, command_config: Option<&str>) -> Result<Bootstrap> {
+    let addresses: Vec<String> = addresses.split(',').map(host_and_port).collect();
+    let plain = Bootstrap::new(&addresses.join(","));
+    let Some(path) = command_config else { return Ok(plain) };
+    let warn = |warning| eprintln!("ringlog: {path}: {warning}");
+    let Security { tls, credentials } =
+        Security::read(path, warn).map_err(|error| error.about(path))?;
+    Ok(plain.with_tls(tls).with_credentials(credentials))
+}
+
+/// As in Kafka's clients, an address may begin with a listener's name, and may lack its host.
+fn host_and_port(address: &str) -> String {
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest).trim();
+    match address.rsplit_once(':') {
+        Some(("", port)) => format!("localhost:{port}"),
+        _ => address.into(),
     }
 }

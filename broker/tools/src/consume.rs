@@ -33,7 +33,10 @@ pub struct ConsumeArgs {
     /// Read only this partition. You can repeat this flag
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
     partition: Vec<i32>,
-    /// Begin at this offset in each partition [default: the oldest message]
+    /// Begin with the oldest message, which is the default
+    #[arg(long, group = "start")]
+    from_beginning: bool,
+    /// Begin at this offset in each partition
     #[arg(long, group = "start", value_parser = clap::value_parser!(i64).range(0..))]
     offset: Option<i64>,
     /// Begin at this time: 2026-12-24T18:00:00Z, or 15m for 15 minutes ago

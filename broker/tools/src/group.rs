@@ -11,6 +11,7 @@ use ringlog_client::{
 use serde_json::json;
 
 use crate::connect::ConnectArgs;
+use crate::names::{GroupName, GroupNames};
 use crate::output::{each, is_confirmed, json_line, numbers, or_dash, printable, say, warn};
 use crate::{table, time};
 
@@ -34,28 +35,19 @@ pub enum GroupCommand {
     /// List all groups with their state and their lag
     List,
     /// Show the members of the named groups, or of all groups, and their lag in each partition
-    Describe {
-        /// The name of a group. You can repeat this flag
-        #[arg(long)]
-        group: Vec<String>,
-    },
+    Describe(GroupNames),
     /// Move the committed offsets of a group that has no members, or the start offsets of a share
     /// group. The command first shows what it will do
     Reset(ResetArgs),
     /// Delete a group that has no members, and its committed offsets
-    Delete {
-        /// The name of a group. You can repeat this flag
-        #[arg(long, required = true)]
-        group: Vec<String>,
-    },
+    Delete(GroupNames),
 }
 
 /// The arguments of `ringlog group reset`.
 #[derive(Args, Clone, Debug)]
 pub struct ResetArgs {
-    /// The name of the group
-    #[arg(long)]
-    group: String,
+    #[command(flatten)]
+    group: GroupName,
     /// A topic, or some of its partitions as in orders:0,2. You can repeat this flag [default: all
     /// partitions for which the group has committed an offset]
     #[arg(long, value_name = "TOPIC", value_parser = selection)]
@@ -127,13 +119,16 @@ pub fn run(args: &GroupArgs, out: &mut String) -> Result<()> {
             let groups = read(admin, &[])?;
             *out += &if args.json { json_line(&groups) } else { list(&groups) };
         }
-        GroupCommand::Describe { group } => {
-            let groups = read(admin, group)?;
+        GroupCommand::Describe(names) => {
+            let groups = read(admin, &names.get())?;
             let texts = || groups.iter().map(description).collect::<Vec<_>>().join("\n");
             *out += &if args.json { json_line(&groups) } else { texts() };
         }
         GroupCommand::Reset(reset_args) => reset(admin, reset_args, args.json, out)?,
-        GroupCommand::Delete { group } => each(group, |name| {
+        GroupCommand::Delete(names) if names.get().is_empty() => {
+            return Err(Error::invalid("name the groups to delete"));
+        }
+        GroupCommand::Delete(names) => each(&names.get(), |name| {
             admin.delete_group(name)?;
             *out += &if args.json {
                 json_line(&json!({"name": name, "is_deleted": true}))
@@ -219,12 +214,12 @@ fn description(group: &Group) -> String {
 }
 
 fn reset(admin: &mut Admin, args: &ResetArgs, is_json: bool, out: &mut String) -> Result<()> {
-    let mut plan = admin.plan_reset(&args.group, &args.topic, args.target.target())?;
+    let mut plan = admin.plan_reset(args.group.get(), &args.topic, args.target.target())?;
     plan.is_share |= args.share && plan.is_new;
     if args.share && !plan.is_share {
         return Err(Error::invalid(format!(
             "group {} exists, and is not a share group",
-            args.group
+            plan.group
         )));
     }
     if !is_json {

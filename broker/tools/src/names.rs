@@ -1,4 +1,5 @@
-//! The arguments that name topics. A name can stand alone, or follow `--topic` as in Kafka's tools.
+//! The arguments that name topics and groups. A name can stand alone, or follow `--topic` or
+//! `--group` as in Kafka's tools.
 
 use clap::Args;
 
@@ -35,5 +36,41 @@ impl TopicNames {
     /// The names.
     pub fn get(&self) -> Vec<String> {
         [&self.names[..], &self.topic].concat()
+    }
+}
+
+/// The name of one group.
+#[derive(Args, Clone, Debug)]
+pub struct GroupName {
+    /// The name of the group
+    #[arg(id = "name", value_name = "GROUP", required_unless_present = "group")]
+    name: Option<String>,
+    /// The name of the group, as Kafka's tools take it
+    #[arg(long, conflicts_with = "name")]
+    group: Option<String>,
+}
+
+impl GroupName {
+    /// The name.
+    pub fn get(&self) -> &str {
+        self.name.as_deref().or(self.group.as_deref()).unwrap_or_default()
+    }
+}
+
+/// The names of any number of groups.
+#[derive(Args, Clone, Debug)]
+pub struct GroupNames {
+    /// The names of the groups
+    #[arg(id = "names", value_name = "GROUP")]
+    names: Vec<String>,
+    /// The name of a group, as Kafka's tools take it. You can repeat this flag
+    #[arg(long)]
+    group: Vec<String>,
+}
+
+impl GroupNames {
+    /// The names.
+    pub fn get(&self) -> Vec<String> {
+        [&self.names[..], &self.group].concat()
     }
 }

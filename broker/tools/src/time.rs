@@ -29,16 +29,26 @@ fn parse_date(text: &str) -> Option<i64> {
     YEARS.contains(&date.year()).then(|| date.timestamp_millis())
 }
 
+fn parse_duration_ms(text: &str) -> Option<i64> {
+    UNITS.iter().find_map(|(name, unit)| {
+        let count: u32 = text.strip_suffix(name)?.parse().ok()?;
+        Some(i64::from(count) * unit)
+    })
+}
+
+/// Reads a duration such as `2m`, or a number of seconds.
+pub(crate) fn parse_seconds(text: &str) -> anyhow::Result<u32> {
+    let seconds = parse_duration_ms(text).and_then(|ms| u32::try_from(ms / 1000).ok());
+    seconds.or(text.parse().ok()).context("expected seconds, or a duration such as 90s, 15m or 2h")
+}
+
 /// Reads a date with an optional time and zone, a duration before now such as `15m`, or
 /// milliseconds since 1970. A date without a zone is in UTC.
 ///
 /// # Errors
 /// The text has none of these forms.
 pub fn parse(text: &str) -> anyhow::Result<i64> {
-    let ago = UNITS.iter().find_map(|(name, unit)| {
-        let count: u32 = text.strip_suffix(name)?.parse().ok()?;
-        Some(wall_ms() - i64::from(count) * unit)
-    });
+    let ago = parse_duration_ms(text).map(|duration| wall_ms() - duration);
     let time = ago.or(text.parse().ok().filter(|ms| *ms >= 0)).or_else(|| parse_date(text));
     time.context(
         "expected a time such as 2026-12-24T18:00:00Z, a duration before now such as 90s, 15m, 2h \

@@ -22,7 +22,10 @@ enum TransactionCommand {
     /// List the open transactions of each partition, and say which of them hang
     List {
         /// Look only at this topic
-        #[arg(long)]
+        #[arg(value_name = "TOPIC")]
+        name: Option<String>,
+        /// The name of the topic, as Kafka's tools take it
+        #[arg(long, conflicts_with = "name")]
         topic: Option<String>,
         /// List only the hanging transactions. The exit code is 1 if there are any
         #[arg(long)]
@@ -51,8 +54,8 @@ enum TransactionCommand {
 pub fn run(args: &TransactionArgs, out: &mut String) -> Result<()> {
     let admin = &mut args.connect.admin()?;
     match &args.command {
-        TransactionCommand::List { topic, hanging, json } => {
-            let mut open = admin.open_transactions(topic.as_deref())?;
+        TransactionCommand::List { name, topic, hanging, json } => {
+            let mut open = admin.open_transactions(name.as_deref().or(topic.as_deref()))?;
             open.retain(|it| it.is_hanging == Some(true) || !hanging);
             *out += &if *json { json_line(&open) } else { list(&open) };
             if *hanging && !open.is_empty() {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{direct, moves};
 use crate::output::say;
-use crate::table;
+use crate::{table, time};
 
 /// The pause between two looks at the cluster while the command waits.
 const POLL: Duration = Duration::from_millis(250);
@@ -20,8 +20,9 @@ pub struct StatusArgs {
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Wait until the cluster is healthy, for at most this many seconds
-    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "120")]
+    /// Wait until the cluster is healthy, for at most this long, such as 90s or 5m
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "120")]
+    #[arg(value_parser = time::parse_seconds)]
     wait: Option<u32>,
     /// Count the cluster as healthy only if at least this many brokers are running
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
