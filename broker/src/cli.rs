@@ -10,6 +10,7 @@ use ringlog_tools::acl::AclArgs;
 use ringlog_tools::cluster::ClusterArgs;
 use ringlog_tools::consume::ConsumeArgs;
 use ringlog_tools::group::GroupArgs;
+use ringlog_tools::kafka_script::KafkaScriptArgs;
 use ringlog_tools::local::LocalArgs;
 use ringlog_tools::log::LogArgs;
 use ringlog_tools::probe::ProbeArgs;
@@ -117,6 +118,9 @@ pub enum Command {
     },
     /// Print or verify the files in a data directory of Ringlog or Apache Kafka, or verify a bucket
     Log(LogArgs),
+    /// Stand in for one of Kafka's scripts, in the forms that health checks and init containers
+    /// commonly use
+    KafkaScript(KafkaScriptArgs),
     /// Print a script that lets a shell complete the commands and flags of ringlog
     Completions {
         /// The shell that will run the script

@@ -27,8 +27,8 @@ use ringlog_dirs::blocking::carry_out;
 use ringlog_metrics::loggers;
 use ringlog_shard::placement::Cpus;
 use ringlog_tools::{
-    acl, cluster, consume, group, local, log, output, probe, produce, quota, restore, settings,
-    topic, transaction, user,
+    acl, cluster, consume, group, kafka_script, local, log, output, probe, produce, quota, restore,
+    settings, topic, transaction, user,
 };
 use rustix::process::{Signal, set_parent_process_death_signal};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -89,6 +89,7 @@ fn main() -> ExitCode {
             verdict.and(Ok(print(&answer)))
         }
         Some(Command::Log(args)) => Ok(log::run(&args, &variables())),
+        Some(Command::KafkaScript(args)) => Ok(run_tool(|out| kafka_script::run(&args, out))),
         Some(Command::Completions { shell }) => Ok(print_completions(shell)),
     };
     match outcome {

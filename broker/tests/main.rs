@@ -34,6 +34,7 @@ mod group_types;
 mod groups;
 mod journal;
 mod kafka_configuration;
+mod kafka_scripts;
 mod landing;
 mod leadership;
 mod log_dirs;

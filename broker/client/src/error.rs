@@ -98,7 +98,7 @@ impl Error {
     }
 
     /// Whether the same request may succeed after a leader or a coordinator has moved.
-    pub(crate) fn is_transient(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(self.kind, ErrorKind::CannotConnect | ErrorKind::Unavailable)
     }
 

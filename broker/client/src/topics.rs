@@ -247,8 +247,11 @@ impl Admin {
     }
 
     /// The named topics, or all, with their replicas and health. They lack offsets, sizes and
-    /// settings.
-    pub(crate) fn layout(&mut self, names: &[String]) -> Result<Vec<Topic>> {
+    /// settings, so this needs only one broker.
+    ///
+    /// # Errors
+    /// As for [`Admin::describe_topics`].
+    pub fn layout(&mut self, names: &[String]) -> Result<Vec<Topic>> {
         let found = self.metadata(Some(names).filter(|names| !names.is_empty()))?;
         found.iter().try_for_each(|it| check_topic(name_of(it), it.error_code, &None))?;
         let impaired = found.iter().filter(|topic| topic.partitions.iter().any(is_impaired));

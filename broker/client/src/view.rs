@@ -51,7 +51,7 @@ pub fn address_of(broker: &DescribeClusterBroker) -> String {
 }
 
 /// All registered brokers, including the fenced ones, by ascending id.
-pub(crate) fn describe_brokers(client: &mut Client) -> Result<DescribeClusterResponse> {
+pub fn describe_brokers(client: &mut Client) -> Result<DescribeClusterResponse> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
     let mut cluster: DescribeClusterResponse = client.call(&describe_cluster::API, &request)?;
     check(cluster.error_code, &cluster.error_message)?;

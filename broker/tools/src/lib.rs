@@ -4,7 +4,7 @@
 //! runs one. [`log`] reads a data directory, and [`restore`] rebuilds one from the bucket. [`acl`],
 //! [`user`] and [`quota`] manage what clients may do, and the console shares their functions.
 //! [`settings`] shows and changes settings and log levels, and [`transaction`] ends hanging
-//! transactions.
+//! transactions. [`kafka_script`] stands in for Kafka's scripts in the container image.
 //!
 //! Invariant: a command prints only its result on standard output. A failure gives the exit code of
 //! its kind ([`output::report`]) and one sentence that says what to do.
@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod connect;
 pub mod consume;
 pub mod group;
+pub mod kafka_script;
 mod line;
 pub mod local;
 pub mod log;

@@ -1,0 +1,65 @@
+//! How the scripts reach a cluster that may still be starting.
+
+use std::time::Duration;
+
+use clap::Args;
+use ringlog_client::{Admin, Bootstrap, Error, ErrorKind, Result, now};
+
+use crate::connect;
+use crate::output::warn;
+
+/// How long Kafka's scripts wait for a broker: the admin client's `default.api.timeout.ms`.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause between two attempts to connect.
+const POLL: Duration = Duration::from_millis(250);
+
+/// The flags that name a cluster.
+#[derive(Args)]
+pub struct ServerArgs {
+    /// The address of a broker, or several separated by commas
+    #[arg(long, short, value_name = "HOST:PORT")]
+    bootstrap_server: String,
+    /// A Kafka client's properties file with the settings for TLS and SASL
+    #[arg(long, short, value_name = "FILE")]
+    command_config: Option<String>,
+}
+
+impl ServerArgs {
+    /// The brokers that the flags name.
+    pub fn bootstrap(&self) -> Result<Bootstrap> {
+        connect::bootstrap(&self.bootstrap_server, self.command_config.as_deref())
+    }
+
+    /// Connects as soon as a broker runs.
+    pub fn admin(&self) -> Result<Admin> {
+        wait_for_brokers(&self.bootstrap()?, 1, TIMEOUT)
+    }
+}
+
+/// Connects as soon as `count` brokers run. A refused login ends the wait.
+pub fn wait_for_brokers(bootstrap: &Bootstrap, count: usize, timeout: Duration) -> Result<Admin> {
+    let deadline = now() + timeout;
+    let bootstrap = bootstrap.clone().with_timeout(timeout);
+    let attempt = || {
+        let mut admin = Admin::connect(&bootstrap)?;
+        let running = admin.running_brokers()?.len();
+        if running < count {
+            let why = format!("only {running} of {count} brokers are running");
+            return Err(Error::new(ErrorKind::Unavailable, why));
+        }
+        Ok(admin)
+    };
+    let mut has_warned = false;
+    loop {
+        match attempt() {
+            Err(error) if error.is_transient() && now() < deadline => {
+                if !has_warned {
+                    warn(&format!("waiting for up to {} s: {error}", timeout.as_secs()));
+                    has_warned = true;
+                }
+                std::thread::sleep(POLL);
+            }
+            done => return done,
+        }
+    }
+}

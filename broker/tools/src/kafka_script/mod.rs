@@ -1,0 +1,140 @@
+//! `ringlog kafka-script` stands in for the scripts of Kafka's container images, as far as health
+//! checks and init containers commonly use them.
+//!
+//! Invariants: a result has the layout that Kafka's script prints, and every failure has the exit
+//! code 1. A form that is not served changes nothing, and names the `ringlog` command to use.
+
+mod cluster;
+mod configs;
+mod connect;
+mod storage;
+mod topics;
+
+use clap::{Args, CommandFactory, Parser};
+use ringlog_client::{Error, Result};
+
+use self::connect::ServerArgs;
+use crate::output::printable;
+
+/// The arguments of `ringlog kafka-script`.
+#[derive(Args, Clone, Debug)]
+pub struct KafkaScriptArgs {
+    /// The name or the path of the script, such as kafka-topics.sh, followed by its arguments
+    #[arg(value_name = "SCRIPT", required = true, trailing_var_arg = true)]
+    words: Vec<String>,
+}
+
+/// The forms that are served. Like Kafka's scripts, they accept abbreviated flags.
+#[derive(Parser)]
+#[command(multicall = true, infer_long_args = true, propagate_version = true)]
+#[command(version = concat!("of Ringlog ", env!("CARGO_PKG_VERSION")))]
+enum Script {
+    /// List, create, describe, grow or delete topics
+    KafkaTopics(topics::TopicsArgs),
+    /// Change the settings of a topic
+    KafkaConfigs(configs::ConfigsArgs),
+    /// List the consumer groups
+    KafkaConsumerGroups {
+        #[command(flatten)]
+        server: ServerArgs,
+        /// Print the name of each group
+        #[arg(long, required = true)]
+        list: bool,
+    },
+    /// Show the running brokers and the API versions that they support
+    KafkaBrokerApiVersions(ServerArgs),
+    /// Show the id of the cluster
+    #[command(subcommand)]
+    KafkaCluster(cluster::ClusterCommand),
+    /// Show the state of the controllers
+    KafkaMetadataQuorum(cluster::QuorumArgs),
+    /// Make an id for a cluster
+    #[command(subcommand)]
+    KafkaStorage(storage::StorageCommand),
+    /// Wait for brokers, as the tool in Confluent's images does
+    #[command(subcommand)]
+    Cub(cluster::CubCommand),
+}
+
+/// Runs a script, and writes its result to `out`.
+///
+/// # Errors
+/// The script has failed, or this form of it is not served.
+pub fn run(args: &KafkaScriptArgs, out: &mut String) -> Result<()> {
+    let (path, arguments) = args.words.split_first().expect("clap demands a script");
+    let name = path.rsplit('/').next().unwrap_or(path).trim_end_matches(".sh");
+    let advice = format!("Use {}.", replacement(name));
+    if Script::command().find_subcommand(name).is_none() {
+        return Err(format!("Ringlog does not have {name}. {advice}").into());
+    }
+    let words = std::iter::once(name).chain(arguments.iter().map(String::as_str));
+    match Script::try_parse_from(words) {
+        // An error without a kind has the exit code 1.
+        Ok(script) => serve(&script, out).map_err(|error| Error::from(error.message)),
+        Err(help) if !help.use_stderr() => {
+            *out += &help.to_string();
+            Ok(())
+        }
+        Err(error) => {
+            let text = error.to_string();
+            let reason = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or(&text);
+            let limit = format!("Ringlog has only the forms that `{name} --help` shows.");
+            Err(format!("{name}: {reason}\n{limit} {advice}").into())
+        }
+    }
+}
+
+fn serve(script: &Script, out: &mut String) -> Result<()> {
+    match script {
+        Script::KafkaTopics(args) => topics::run(args, out),
+        Script::KafkaConfigs(args) => configs::run(args, out),
+        Script::KafkaConsumerGroups { server, .. } => list_consumer_groups(server, out),
+        Script::KafkaBrokerApiVersions(server) => cluster::api_versions(server, out),
+        Script::KafkaCluster(command) => cluster::id(command, out),
+        Script::KafkaMetadataQuorum(args) => cluster::quorum(args, out),
+        Script::KafkaStorage(command) => {
+            storage::run(command, out);
+            Ok(())
+        }
+        Script::Cub(command) => cluster::wait_until_ready(command),
+    }
+}
+
+/// What does the work of a script.
+fn replacement(script: &str) -> &'static str {
+    match script {
+        "cub" => "`ringlog cluster status --wait`",
+        "kafka-acls" => "`ringlog acl`",
+        "kafka-broker-api-versions" => "`ringlog probe`",
+        "kafka-cluster" | "kafka-metadata-quorum" => "`ringlog cluster`",
+        "kafka-configs" => "`ringlog settings`, `ringlog user` or `ringlog quota`",
+        "kafka-console-consumer" => "`ringlog consume TOPIC --follow`",
+        "kafka-console-producer" => "`ringlog produce TOPIC`",
+        "kafka-consumer-groups" | "kafka-share-groups" | "kafka-streams-groups" => {
+            "`ringlog group`"
+        }
+        "kafka-consumer-perf-test" | "kafka-producer-perf-test" => "`ringlog-loadgen`",
+        "kafka-delete-records" => "`ringlog topic delete-records`",
+        "kafka-dump-log" => "`ringlog log dump`",
+        "kafka-get-offsets" | "kafka-log-dirs" => "`ringlog topic describe`",
+        "kafka-leader-election" => "`ringlog cluster balance` or `ringlog cluster force-leaders`",
+        "kafka-reassign-partitions" => "`ringlog cluster balance`",
+        "kafka-server-start" => "`ringlog --config FILE`",
+        "kafka-storage" => {
+            "`ringlog`, which formats an empty directory itself, with --cluster-id, --voters or \
+             --add-user"
+        }
+        "kafka-topics" => "`ringlog topic`",
+        "kafka-transactions" => "`ringlog transaction`",
+        _ => "a command from `ringlog --help`, or run the script from an image of Kafka",
+    }
+}
+
+fn list_consumer_groups(server: &ServerArgs, out: &mut String) -> Result<()> {
+    for group in server.admin()?.list_groups()? {
+        if matches!(group.protocol_type.as_str(), "consumer" | "") {
+            *out += &(printable(&group.name) + "\n");
+        }
+    }
+    Ok(())
+}

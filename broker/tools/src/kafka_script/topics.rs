@@ -1,0 +1,160 @@
+//! `kafka-topics`.
+
+use clap::{ArgGroup, Args};
+use regex::Regex;
+use ringlog_client::{Admin, Error, NewTopic, Partition, Result, Scope, SettingSource, Topic};
+use ringlog_wire::ErrorCode;
+
+use super::connect::ServerArgs;
+use crate::output::{each, printable};
+use crate::settings::pairs;
+
+/// The flags of `kafka-topics`.
+#[derive(Args)]
+#[command(group = ArgGroup::new("action").required(true))]
+pub struct TopicsArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    /// Print the names of the topics
+    #[arg(long, group = "action")]
+    list: bool,
+    /// Create a topic
+    #[arg(long, group = "action", requires = "topic")]
+    create: bool,
+    /// Show the settings and the partitions of the topics
+    #[arg(long, group = "action")]
+    describe: bool,
+    /// Add partitions to the topics
+    #[arg(long, group = "action", requires_all = ["topic", "partitions"])]
+    alter: bool,
+    /// Delete the topics
+    #[arg(long, group = "action", requires = "topic")]
+    delete: bool,
+    /// The name of a new topic, or a regular expression for the names of existing topics
+    #[arg(long)]
+    topic: Option<String>,
+    /// The number of partitions
+    #[arg(long, conflicts_with_all = actions_except(&["create", "alter"]))]
+    partitions: Option<i32>,
+    /// The number of replicas of each partition
+    #[arg(long, conflicts_with_all = actions_except(&["create"]))]
+    replication_factor: Option<i16>,
+    /// A setting of the new topic. You can repeat this flag
+    #[arg(long, value_name = "KEY=VALUE", conflicts_with_all = actions_except(&["create"]))]
+    config: Vec<String>,
+    /// Do not fail if the topic already exists
+    #[arg(long, conflicts_with_all = actions_except(&["create"]))]
+    if_not_exists: bool,
+    /// Do not fail if no topic matches
+    #[arg(long, conflicts_with = "create")]
+    if_exists: bool,
+    /// Leave out internal topics, such as __consumer_offsets
+    #[arg(long, conflicts_with = "create")]
+    exclude_internal: bool,
+    /// Show only the partitions with a replica that is not in sync
+    #[arg(long, conflicts_with_all = actions_except(&["describe"]))]
+    under_replicated_partitions: bool,
+    /// Show only the partitions without a leader
+    #[arg(long, conflicts_with_all = actions_except(&["describe"]))]
+    unavailable_partitions: bool,
+}
+
+fn actions_except(allowed: &[&str]) -> impl Iterator<Item = &'static str> {
+    ["list", "create", "describe", "alter", "delete"].into_iter().filter(|it| !allowed.contains(it))
+}
+
+/// Runs `kafka-topics`.
+pub fn run(args: &TopicsArgs, out: &mut String) -> Result<()> {
+    let admin = &mut args.server.admin()?;
+    if args.create {
+        return create(admin, args, out);
+    }
+    let mut names = admin.topic_names(!args.exclude_internal)?;
+    if let Some(topic) = &args.topic {
+        let pattern = pattern(topic)?;
+        names.retain(|name| pattern.is_match(name));
+        if names.is_empty() && !args.list && !args.if_exists {
+            return Err(Error::not_found(format!("Topic '{topic}' does not exist")));
+        }
+    }
+    if args.list {
+        // Without topics, Kafka prints an empty line.
+        *out += &(names.iter().map(|it| printable(it)).collect::<Vec<_>>().join("\n") + "\n");
+        Ok(())
+    } else if args.describe {
+        each(&names, |name| describe(admin, args, name, out))
+    } else if args.delete {
+        each(&names, |name| admin.delete_topic(name))
+    } else {
+        let total = args.partitions.expect("clap demands --partitions for --alter");
+        each(&names, |name| admin.add_partitions(name, total))
+    }
+}
+
+/// Reads `--topic` as Kafka does: it matches whole names, and commas separate alternatives.
+fn pattern(topic: &str) -> Result<Regex> {
+    let alternatives = topic.replace(',', "|").replace(' ', "");
+    let alternatives = alternatives.trim_matches(['"', '\'']);
+    // The text must be valid by itself, or a stray parenthesis could escape from the anchors.
+    Regex::new(alternatives)
+        .and_then(|_| Regex::new(&format!("^(?:{alternatives})$")))
+        .map_err(|error| Error::invalid(format!("--topic: {error}")))
+}
+
+fn create(admin: &mut Admin, args: &TopicsArgs, out: &mut String) -> Result<()> {
+    let new = NewTopic {
+        name: args.topic.clone().expect("clap demands --topic for --create"),
+        partitions: args.partitions,
+        replication_factor: args.replication_factor,
+        settings: pairs(&args.config)?,
+    };
+    match admin.create_topic(&new) {
+        Ok(_) => *out += &format!("Created topic {}.\n", new.name),
+        Err(error) if args.if_not_exists && error.code == Some(ErrorCode::TopicAlreadyExists) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+fn describe(admin: &mut Admin, args: &TopicsArgs, name: &str, out: &mut String) -> Result<()> {
+    let is_filtered = args.under_replicated_partitions || args.unavailable_partitions;
+    let is_shown = |it: &&Partition| {
+        !is_filtered
+            || (args.under_replicated_partitions && it.isr.len() < it.replicas.len())
+            || (args.unavailable_partitions && it.leader.is_none())
+    };
+    let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    for topic in admin.layout(&[name.into()])? {
+        if !is_filtered {
+            *out += &heading(admin, &topic)?;
+        }
+        for partition in topic.partitions.iter().filter(is_shown) {
+            *out += &format!(
+                "\tTopic: {}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}\n",
+                printable(name),
+                partition.partition,
+                partition.leader.map_or("none".into(), |id| id.to_string()),
+                ids(&partition.replicas),
+                ids(&partition.isr),
+            );
+        }
+    }
+    Ok(())
+}
+
+fn heading(admin: &mut Admin, topic: &Topic) -> Result<String> {
+    let settings: Vec<String> = admin
+        .settings(&Scope::Topic(topic.name.clone()))?
+        .into_iter()
+        .filter(|it| it.source != SettingSource::Default)
+        .map(|it| format!("{}={}", it.name, it.value.unwrap_or_default()))
+        .collect();
+    Ok(format!(
+        "Topic: {}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}\n",
+        printable(&topic.name),
+        topic.id,
+        topic.partitions.len(),
+        topic.summary().replication_factor,
+        printable(&settings.join(",")),
+    ))
+}
