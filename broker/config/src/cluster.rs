@@ -22,8 +22,8 @@ const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareRepl
 /// The longest cluster id in bytes. The ids that Kafka's tools make have 22.
 const CLUSTER_ID_BYTES_MAX: usize = 255;
 
-/// The default of `--new-address-wait-seconds`. Kubernetes' DNS and Java each keep an address for 30
-/// seconds, and a pod's name changes a moment after the pod has started.
+/// The default of `--new-address-wait-seconds`. Kubernetes' DNS and Java each keep an address for
+/// 30 seconds, and a pod's name changes a moment after the pod has started.
 const NEW_ADDRESS_WAIT_SECONDS: u16 = 35;
 
 /// Settings that are 1 on a single node, with Kafka's defaults for a cluster.

@@ -194,8 +194,8 @@ pub fn caught_up(survey: &Survey) -> Verdict {
 fn new_address(survey: &Survey) -> Vec<String> {
     let Some(NewAddress { ip, .. }) = survey.status.new_address else { return Vec::new() };
     vec![format!(
-        "This node has started at {ip}, and DNS caches may still have an older address. Do not stop \
-         another node until --new-address-wait-seconds have passed."
+        "This node has started at {ip}, and DNS caches may still have an older address. Do not \
+         stop another node until --new-address-wait-seconds have passed."
     )]
 }
 
