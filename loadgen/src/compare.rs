@@ -5,15 +5,15 @@
 
 use std::path::{Path, PathBuf};
 
-use self::nodes::Nodes;
-use self::plan::{Broker, Configuration};
+use self::plan::Configuration;
 use self::results::{Results, Round};
 use crate::error::Error;
 use crate::interrupt;
 use crate::measure::hdr_log::{self, Logged};
-use crate::options::{CpuList, Options, parse_cpus, parse_pair};
+use crate::options::{CpuList, Options, parse_cpus, parse_pair, parse_seconds};
 use crate::report::{grouped, time};
 
+mod caveats;
 mod hardware;
 mod histograms;
 mod nodes;
@@ -22,6 +22,7 @@ mod plan;
 mod results;
 pub mod self_test;
 mod spread;
+mod trial;
 
 /// The options of a comparison.
 #[derive(Debug, Default, clap::Args)]
@@ -29,15 +30,17 @@ pub struct Arguments {
     /// The workloads, as for `run`
     #[arg(default_value = "sticky")]
     workloads: Vec<String>,
-    /// Compare these values. The key is an option of `run` or of `ringlog`, a broker setting,
-    /// `nodes` or `broker`. A broker is `ringlog`, the path of another build, or the HOST:PORT of a
-    /// running broker of any kind, and `NAME@` in front names it. You can repeat this option
+    /// Compare these values. The key is an option of `run` or of `ringlog`, a setting of
+    /// Kafka's clients or brokers, `nodes` or `broker`. A broker is `ringlog`, the path of another
+    /// build, or the HOST:PORT of a running broker of any kind, and `NAME@` in front names it. You
+    /// can repeat this option
     #[arg(long, value_name = "KEY=A,B", value_parser = parse_pair)]
     vary: Vec<(String, String)>,
     /// Give such a key the same value in all configurations. You can repeat this option
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
     with: Vec<(String, String)>,
-    /// How many nodes to start for each run [default: 3 if a key is about replication, otherwise 1]
+    /// How many nodes to start for each run [default: 3 if a key is about replication or if `acks`
+    /// is varied, otherwise 1]
     #[arg(long, value_name = "COUNT")]
     nodes: Option<String>,
     /// Run at these rates, such as 10k,50k. 0 is full load [default: the workload's]
@@ -47,15 +50,15 @@ pub struct Arguments {
     #[arg(long, value_delimiter = ',', value_name = "LIST", conflicts_with = "rate")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=100))]
     percent: Vec<u8>,
-    /// How long each run measures [default: the workload's, or 40]
-    #[arg(long, value_name = "SECONDS")]
+    /// How long each run measures, such as 10s or 5m [default: the workload's, or 40s]
+    #[arg(long, value_name = "TIME")]
     duration: Option<String>,
     /// How often each configuration runs. It takes 3 rounds to tell a difference from noise
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     /// Load each running broker for this long before a workload's first round. A JVM needs that
-    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
-    prewarm: u16,
+    #[arg(long, default_value_t = 0.0, value_name = "TIME", value_parser = parse_seconds)]
+    prewarm: f64,
     /// The CPUs of the nodes that are started [default: those that the load does not use]
     #[arg(long, value_name = "LIST", value_parser = parse_cpus)]
     broker_cpus: Option<CpuList>,
@@ -91,6 +94,9 @@ pub struct Summary {
 /// The options are wrong, or the results cannot be written. Failed runs are in the summary.
 pub fn run(arguments: &Arguments) -> Result<Summary, Error> {
     interrupt::watch()?;
+    if let Some((key, _)) = arguments.vary.iter().find(|(_, values)| !values.contains(',')) {
+        return Err(Error::Usage(format!("--vary {key}: give two or more values, or use --with")));
+    }
     let (results, configurations) = if arguments.log.is_empty() {
         (Results::default(), plan::configurations(arguments)?)
     } else {
@@ -152,9 +158,14 @@ impl Session<'_> {
         for workload in &self.arguments.workloads {
             self.measure_workload(workload)?;
         }
-        let path = page::write(&self.results, &self.folder)?;
+        let path = self.write_page()?;
         let text = format!("{}\nThe page is {}", page::text(&self.results), path.display());
         Ok(Summary { text, has_failed: self.results.has_failures() })
+    }
+
+    fn write_page(&self) -> Result<PathBuf, Error> {
+        let heading = page::heading(&self.arguments.vary, &self.results);
+        page::write(&heading, &self.results, &self.folder)
     }
 
     fn measure_workload(&mut self, workload: &str) -> Result<(), Error> {
@@ -188,7 +199,7 @@ impl Session<'_> {
                 say!("{title}, round {round} of {}: {label}", self.arguments.rounds);
                 let measured = self.measure(configuration, options, is_first && round == 1);
                 let row = self.results.row(workload, rate, label);
-                row.warnings.extend(configuration.warning.clone());
+                row.warnings.extend(configuration.warnings.clone());
                 match measured {
                     Ok(round) => row.add(round),
                     Err(_) if interrupt::was_asked() => {}
@@ -197,7 +208,7 @@ impl Session<'_> {
                 if let Some(failure) = &row.failure {
                     say!("  failed: {failure}");
                 }
-                page::write(&self.results, &self.folder)?;
+                self.write_page()?;
             }
             // This way, a machine that gets slower or faster affects all configurations alike.
             order.reverse();
@@ -214,16 +225,9 @@ impl Session<'_> {
         self.runs += 1;
         let name = format!("{:03}-{}", self.runs, configuration.label);
         let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
-        let mut nodes = None;
-        options.bootstrap_server = match &configuration.broker {
-            Broker::Running(address) => address.clone(),
-            Broker::Started(plan) => {
-                let started = Nodes::start(plan, &self.arguments.data_dir, &options)?;
-                nodes.insert(started).bootstrap.clone()
-            }
-        };
-        if nodes.is_none() && is_first && self.arguments.prewarm > 0 {
-            let duration = Some(self.arguments.prewarm.into());
+        let mut nodes = configuration.start(&self.arguments.data_dir, &mut options)?;
+        if nodes.is_none() && is_first && self.arguments.prewarm > 0.0 {
+            let duration = Some(self.arguments.prewarm);
             crate::run::run(&Options { duration, warmup: 0.0, ..options.clone() })?;
         }
         // What the last run has left in the page cache must not be written during this one.
@@ -236,7 +240,10 @@ impl Session<'_> {
         let work = report?.work;
         let p99 = work.latency.map_or("unknown".into(), |latency| time(latency.p99_us));
         say!("  {} msg/s, p99 {p99}", grouped(work.messages_per_second as u64));
-        let round = Round::merge(&[hdr_log::read(&path)?]);
+        let mut round = Round::merge(&[hdr_log::read(&path)?]);
+        if let Some(nodes) = &nodes {
+            nodes.complete(&mut round.settings);
+        }
         Ok(Round { failure: exit.map(|error| error.to_string()).or(round.failure), ..round })
     }
 }

@@ -6,5 +6,6 @@ pub(crate) mod collector;
 pub mod hdr_log;
 mod live;
 pub mod meter;
+pub mod settings;
 mod summary;
 pub mod usage;

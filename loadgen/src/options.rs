@@ -34,6 +34,7 @@ pub enum Acks {
     #[value(name = "1")]
     Leader = 1,
     /// Every in-sync replica
+    #[value(alias = "-1")]
     All = -1,
 }
 
@@ -73,24 +74,25 @@ pub struct Options {
     /// The addresses of one or more brokers, separated by commas
     #[arg(long, alias = "bootstrap", env = "RINGLOG_BOOTSTRAP_SERVER")]
     #[arg(default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
+    #[arg(visible_alias = "bootstrap.servers")]
     pub bootstrap_server: String,
     /// A Kafka client's properties file with the settings for TLS and SASL
     #[arg(long, env = "RINGLOG_COMMAND_CONFIG", value_name = "FILE", value_parser = read_security)]
     pub command_config: Option<Security>,
-    /// How long to measure, after the warm-up [default: 40]
-    #[arg(long, value_name = "SECONDS", value_parser = parse_time)]
+    /// How long to measure, after the warm-up, such as 10s or 5m [default: 40s]
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     pub duration: Option<f64>,
     /// Stop after this many messages, including those of the warm-up
     #[arg(long, value_name = "COUNT", value_parser = parse_amount)]
     pub messages: Option<u64>,
     /// How long to run before measuring
-    #[arg(long, default_value_t = 0.0, value_name = "SECONDS", value_parser = parse_time)]
+    #[arg(long, default_value_t = 0.0, value_name = "TIME", value_parser = parse_seconds)]
     pub warmup: f64,
     /// How long a slow broker may take after the end to catch up with what was due
-    #[arg(long, default_value_t = 10.0, value_name = "SECONDS", value_parser = parse_time)]
+    #[arg(long, default_value_t = 10.0, value_name = "TIME", value_parser = parse_seconds)]
     pub drain: f64,
     /// The run fails if a message or a fetch stays unanswered for this long, including retries
-    #[arg(long, default_value_t = 60.0, value_name = "SECONDS", value_parser = parse_time)]
+    #[arg(long, default_value_t = 60.0, value_name = "TIME", value_parser = parse_seconds)]
     pub timeout: f64,
     /// Stop before a broker's disk has less free space than this. 0 turns the check off
     #[arg(long, default_value = "2G", value_name = "BYTES", value_parser = parse_amount)]
@@ -137,9 +139,11 @@ pub struct TopicOptions {
     pub count: usize,
     /// The partitions of each topic
     #[arg(long, default_value_t = 12)]
+    #[arg(visible_alias = "num.partitions")]
     pub partitions: usize,
     /// The replicas of each partition [default: 3, or the number of brokers if that is lower]
     #[arg(long, value_name = "REPLICAS", value_parser = clap::value_parser!(i16).range(1..))]
+    #[arg(visible_alias = "default.replication.factor", alias = "replication.factor")]
     pub replication_factor: Option<i16>,
     /// A setting of the topics, such as retention.ms=60000. You can repeat this option
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
@@ -162,6 +166,7 @@ pub struct Producing {
     pub rate: u64,
     /// The size of each message's value
     #[arg(long, default_value_t = 100, value_name = "BYTES")]
+    #[arg(visible_alias = "record-size")]
     pub message_bytes: usize,
     /// The values: json, random, random:FRACTION with zeros for the rest, or a file with one
     /// message on each line [default: json with compression, and otherwise random]
@@ -173,24 +178,29 @@ pub struct Producing {
     pub keys: Keys,
     /// none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value = "none", value_name = "CODEC", value_parser = parse_compression)]
+    #[arg(visible_alias = "compression.type", alias = "compression.codec")]
     pub compression: Compression,
     /// Which replicas must have a batch before it is acknowledged
-    #[arg(long, default_value = "all")]
+    #[arg(long, default_value = "all", allow_negative_numbers = true)]
     pub acks: Acks,
-    /// Like enable.idempotence [default: true, if --acks and --inflight allow it]
+    /// Number the batches [default: true, if --acks and --inflight allow it]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(visible_alias = "enable.idempotence")]
     pub idempotent: Option<bool>,
     /// Write in transactions, and commit after this many requests
     #[arg(long, value_name = "REQUESTS", value_parser = clap::value_parser!(u32).range(1..))]
     pub transactional: Option<u32>,
     /// The most requests in flight on each connection
     #[arg(long, default_value_t = 5, value_name = "REQUESTS")]
+    #[arg(visible_alias = "max.in.flight.requests.per.connection", alias = "max.in.flight")]
     pub inflight: usize,
-    /// How long a message waits for its batch to fill, like linger.ms
-    #[arg(long, default_value_t = 5.0, value_name = "MILLISECONDS", value_parser = parse_time)]
+    /// How long a message waits for its batch to fill
+    #[arg(long, default_value_t = 5.0, value_name = "MILLISECONDS", value_parser = parse_millis)]
+    #[arg(visible_alias = "linger.ms", alias = "queue.buffering.max.ms")]
     pub linger_ms: f64,
-    /// The size at which a batch is full, like batch.size
+    /// The size at which a batch is full
     #[arg(long, default_value_t = 16_384, value_name = "BYTES")]
+    #[arg(visible_alias = "batch.size")]
     pub batch_bytes: usize,
     /// Send batches of exactly this many messages, which all become due at once
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["linger_ms", "batch_bytes"])]
@@ -224,21 +234,27 @@ pub struct Consuming {
     pub repeat: bool,
     /// How often each consumer commits its offsets. 0 means never
     #[arg(long, default_value_t = 5000, value_name = "MILLISECONDS")]
+    #[arg(visible_alias = "auto.commit.interval.ms")]
     pub commit_ms: u32,
-    /// Like fetch.max.bytes
+    /// The most that one fetch returns
     #[arg(long, default_value_t = 50 << 20, value_name = "BYTES")]
+    #[arg(visible_alias = "fetch.max.bytes")]
     pub fetch_max_bytes: usize,
-    /// Like max.partition.fetch.bytes
+    /// The most that one fetch returns for each partition
     #[arg(long, default_value_t = 1 << 20, value_name = "BYTES")]
+    #[arg(visible_alias = "max.partition.fetch.bytes")]
     pub partition_max_bytes: usize,
-    /// Like fetch.min.bytes
+    /// The broker lets a fetch wait until it has this much
     #[arg(long, default_value_t = 1, value_name = "BYTES")]
+    #[arg(visible_alias = "fetch.min.bytes")]
     pub min_bytes: usize,
-    /// Like fetch.max.wait.ms
+    /// The longest time for which the broker lets a fetch wait
     #[arg(long, default_value_t = 500, value_name = "MILLISECONDS")]
+    #[arg(visible_alias = "fetch.max.wait.ms", alias = "fetch.wait.max.ms")]
     pub max_wait_ms: u16,
-    /// Like isolation.level
+    /// Which records of transactions the consumers read
     #[arg(long, default_value = "read_uncommitted")]
+    #[arg(visible_alias = "isolation.level")]
     pub isolation: Isolation,
     /// Check that each message in this file from --ack-log is read at its acknowledged offset
     #[arg(long, value_name = "FILE")]
@@ -248,6 +264,16 @@ pub struct Consuming {
 impl Producing {
     fn allows_idempotence(&self) -> bool {
         self.acks == Acks::All && self.inflight <= IDEMPOTENT_INFLIGHT_MAX
+    }
+
+    /// The values of the messages.
+    pub fn payload(&self) -> Payload {
+        let is_compressed = self.compression != Compression::None;
+        self.payload.clone().unwrap_or(if is_compressed {
+            Payload::Json
+        } else {
+            Payload::Random(1.0)
+        })
     }
 
     /// Whether batches carry a producer id and sequence numbers.
@@ -421,9 +447,22 @@ pub fn parse_pair(text: &str) -> anyhow::Result<(String, String)> {
     Ok((key.into(), value.into()))
 }
 
-fn parse_time(text: &str) -> anyhow::Result<f64> {
-    let time = text.parse().ok().filter(|time| (0.0..1e8).contains(time));
-    time.context("expected a number of 0 or more")
+/// Parses a number of seconds, or a time with a unit, such as `500ms` or `1m30s`.
+pub fn parse_seconds(text: &str) -> anyhow::Result<f64> {
+    parse_time(text, Duration::from_secs(1))
+}
+
+fn parse_millis(text: &str) -> anyhow::Result<f64> {
+    parse_time(text, Duration::from_millis(1))
+}
+
+/// Returns the time as a multiple of `unit`, which is also the unit of a plain number.
+fn parse_time(text: &str, unit: Duration) -> anyhow::Result<f64> {
+    // To humantime, `5M` is five months.
+    let with_unit = || humantime::parse_duration(&text.to_lowercase()).ok();
+    let time = text.parse().ok().or_else(|| Some(with_unit()?.div_duration_f64(unit)));
+    let time = time.filter(|time| (0.0..1e8).contains(time));
+    time.context("expected a number of 0 or more, or a time such as 500ms, 10s or 5m")
 }
 
 fn parse_compression(text: &str) -> anyhow::Result<Compression> {

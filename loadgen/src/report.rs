@@ -7,7 +7,8 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::Host;
-use crate::measure::meter::Meter;
+use crate::measure::meter::{Meter, Nanos};
+use crate::measure::settings::Settings;
 use crate::measure::usage::Usage;
 use crate::verify::checker::Verdict;
 
@@ -119,6 +120,9 @@ pub struct Counts {
     /// The seconds from the start until each group had reached the end of each partition once.
     #[serde(skip)]
     pub(crate) caught_up_after: f64,
+    /// The time after the warm-up in which the workers polled without finding work.
+    #[serde(skip)]
+    pub(crate) spun: Nanos,
     /// The successful commits of offsets.
     pub offset_commits: u64,
     /// The connections that were opened after the start.
@@ -154,6 +158,7 @@ impl Counts {
             unanswered: self.unanswered + other.unanswered,
             unread: self.unread + other.unread,
             caught_up_after: self.caught_up_after.max(other.caught_up_after),
+            spun: self.spun + other.spun,
             offset_commits: self.offset_commits + other.offset_commits,
             reconnections: self.reconnections + other.reconnections,
             retries: self.retries + other.retries,
@@ -172,6 +177,9 @@ pub struct Report {
     pub workload: String,
     /// The topics and clients, in words.
     pub setup: String,
+    /// What the run really had. Only a run with `--hdr-log` asks the brokers for that.
+    #[serde(default)]
+    pub settings: Settings,
     /// The messages per second that were asked for, or 0 for full load.
     pub rate: u64,
     /// The end of the warm-up, in seconds since the Unix epoch.
@@ -201,6 +209,12 @@ pub struct Report {
     pub usage: Usage,
     /// Whether the broker has not kept up with the rate.
     pub is_rate_missed: bool,
+    /// Whether the generator was so busy that it may have limited the rate.
+    #[serde(default)]
+    pub is_generator_saturated: bool,
+    /// Whether the consumers have not kept up with the producers.
+    #[serde(default)]
+    pub are_consumers_behind: bool,
     /// Whether Ctrl-C ended the run early.
     pub stopped: bool,
     /// The reasons to doubt the figures. Each is a sentence that is the same in all runs.
@@ -240,7 +254,11 @@ impl Report {
         if work.bytes > 0 {
             let cpu = |whose: &str, used: f64| {
                 let per_gb = used / work.bytes as f64 * 1e9;
-                format!("{whose} CPU: {:.0} % of a core, {per_gb:.2} s/GB", used / seconds * 100.0)
+                let micros = used / work.messages as f64 * 1e6;
+                let percent = used / seconds * 100.0;
+                format!(
+                    "{whose} CPU: {percent:.0} % of a core, {micros:.2} µs/msg, {per_gb:.2} s/GB"
+                )
             };
             lines.push(cpu("own", usage.own_cpu_seconds));
             lines.extend(usage.broker_cpu_seconds.map(|used| cpu("broker", used)));

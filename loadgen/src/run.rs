@@ -21,6 +21,7 @@ use crate::machine::on_cpus;
 use crate::measure::arrivals::Arrivals;
 use crate::measure::collector::{Closed, Collector};
 use crate::measure::hdr_log::HdrLog;
+use crate::measure::settings::Settings;
 use crate::measure::usage::Probe;
 use crate::net::control::retry;
 use crate::options::{Options, Start};
@@ -50,9 +51,14 @@ fn new_id() -> u64 {
     RandomState::new().hash_one(()) >> 24
 }
 
+/// A new name for temporary topics and groups.
+pub(crate) fn new_name() -> String {
+    format!("loadgen-{:010x}", new_id())
+}
+
 fn with_topics(options: &Options) -> Result<Report, Error> {
     let message_bytes = Batches::new(options, 1)?.bytes_per_message();
-    let name = format!("loadgen-{:010x}", new_id());
+    let name = new_name();
     let mut cluster = Cluster::new(options);
     let mut made = Temporary::default();
     let opened = cluster.open_topics(options, &name, &mut made);
@@ -66,9 +72,7 @@ fn with_topics(options: &Options) -> Result<Report, Error> {
         prepare_and_measure(options, &cluster, groups, message_bytes)
     });
     cluster.stop_watching();
-    if let Err(error) = cluster.delete(&made) {
-        say!("ringlog-loadgen: please delete the topics and groups {name}*: {error}");
-    }
+    cluster.clean_up(&name, &made);
     result
 }
 
@@ -225,10 +229,33 @@ fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Repo
     counts.failure = cluster.view().failure.clone().or(counts.failure);
     let mut report = Report::new(shared, &collector, counts, usage);
     report.warnings.extend(plan.warnings);
+    if collector.log.is_some() && report.is_success() {
+        read_back(options, cluster, &plan.probe, &mut report);
+    }
     if let Some(Err(error)) = collector.log.map(|log| log.finish(&report)) {
         report.counts.failure.get_or_insert(error.to_string());
     }
     Ok(report)
+}
+
+/// Adds to the report what a comparison has to know about the run's conditions.
+fn read_back(options: &Options, cluster: &Cluster, probe: &Probe, report: &mut Report) {
+    let described = cluster.describe_topic();
+    report.settings = Settings::of(options, cluster, &described);
+    let cpus = probe.cpus();
+    if !cpus.is_empty() {
+        report.settings.set("broker CPUs", cpus.len());
+    }
+    let mut warn = |text: &str| report.warnings.push(text.into());
+    if options.cpus.iter().flat_map(|own| &own.0).any(|cpu| cpus.contains(cpu)) {
+        warn("The brokers shared a CPU with the load.");
+    }
+    if described.is_empty() {
+        warn("The brokers do not tell the topic's settings, so those may differ.");
+    }
+    if cluster.is_under_replicated().unwrap_or(false) {
+        warn("Replicas were out of sync at the end, and acks=all does not wait for those.");
+    }
 }
 
 /// Creates the worker with this `index`, and connects its share of the clients.

@@ -271,6 +271,9 @@ impl<'a> Worker<'a> {
             }
             if wait == 0 && events.is_empty() && next > self.cx.now {
                 std::thread::yield_now();
+                let since = self.cx.now.max(self.cx.begin_at);
+                self.cx.read_clock();
+                self.cx.counts.spun += self.cx.now.saturating_sub(since);
             }
             events.iter().try_for_each(|event| self.handle(event.token(), event.into()))?;
         }

@@ -5,6 +5,7 @@
 //! options that precede the user's, so both are parsed and checked by the same code.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use anyhow::{anyhow, bail};
 use clap::{CommandFactory, Parser};
@@ -40,12 +41,23 @@ const ONLY_ON_THE_COMMAND_LINE: [&str; 8] = [
 ];
 
 /// The options of the two ways to batch. The way of the command line replaces that of a file.
-const LINGERING: [&str; 2] = ["--linger-ms", "--batch-bytes"];
-const FIXED: [&str; 2] = ["--batch-messages", "--partitions-per-request"];
+const LINGERING: [&str; 2] = ["linger-ms", "batch-bytes"];
+const FIXED: [&str; 2] = ["batch-messages", "partitions-per-request"];
 
-/// Whether a run has an option with this long name.
-pub fn is_option(name: &str) -> bool {
-    Options::command().get_arguments().any(|argument| argument.get_long() == Some(name))
+/// The long name of the option that has this name or alias, such as `linger-ms` for `linger.ms`.
+pub fn option_named(name: &str) -> Option<&'static str> {
+    static COMMAND: LazyLock<clap::Command> = LazyLock::new(Options::command);
+    let has_name = |option: &&clap::Arg| {
+        option.get_long() == Some(name)
+            || option.get_all_aliases().is_some_and(|it| it.contains(&name))
+    };
+    COMMAND.get_arguments().find(has_name)?.get_long()
+}
+
+/// Whether a word of a command line gives one of these options.
+fn is_of(names: [&str; 2], word: &str) -> bool {
+    let name = word.strip_prefix("--").and_then(|rest| option_named(rest.split('=').next()?));
+    name.is_some_and(|name| names.contains(&name))
 }
 
 /// Parses and checks the options of a run. The `words` of the command line override the workload
@@ -73,7 +85,6 @@ pub fn resolve(defaults: &[&str], words: &[String]) -> Result<Options, Error> {
             let has_rate = parse(&rate)?.producing.rate > 0;
             let mut all =
                 [file.always, if has_rate { file.fixed_rate } else { file.full_load }].concat();
-            let is_of = |names: [&str; 2], word: &str| names.iter().any(|it| word.starts_with(it));
             for (chosen, replaced) in [(LINGERING, FIXED), (FIXED, LINGERING)] {
                 all.retain(|it| !is_of(replaced, it) || !words.iter().any(|it| is_of(chosen, it)));
             }
@@ -120,10 +131,16 @@ fn read(name: &str) -> anyhow::Result<File> {
 fn words(table: Table, folder: &Path) -> anyhow::Result<Vec<String>> {
     let mut words = Vec::new();
     for (key, value) in table {
-        if !is_option(&key) {
-            bail!("unknown key `{key}`. `ringlog-loadgen run --help` lists the keys");
+        if let Value::Table(inner) = value {
+            // To TOML, `linger.ms` is the key `ms` of a table `linger`.
+            let dotted = inner.into_iter().map(|(rest, value)| (format!("{key}.{rest}"), value));
+            words.extend(self::words(dotted.collect(), folder)?);
+            continue;
         }
-        if ONLY_ON_THE_COMMAND_LINE.contains(&key.as_str()) {
+        let Some(key) = option_named(&key) else {
+            bail!("unknown key `{key}`. `ringlog-loadgen run --help` lists the keys");
+        };
+        if ONLY_ON_THE_COMMAND_LINE.contains(&key) {
             bail!("`{key}` can only be given on the command line");
         }
         let values = match value {

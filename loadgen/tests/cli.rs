@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringlog_loadgen::measure::hdr_log;
 use ringlog_loadgen::report::Report;
 use ringlog_testkit::TemporaryFolder;
+use ringlog_wire::ErrorCode;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{Broker, assert_has, words};
@@ -89,9 +90,9 @@ fn a_comparison_leaves_its_page_after_a_failure_and_after_ctrl_c() {
     let text = site.interrupt("compare single --with broker=HERE --with warmup=0", Signal::INT);
     assert_has(&text, "The run was stopped early");
     assert_has(&std::fs::read_to_string(page(1)).unwrap(), "\"curve\":[");
-    let line =
-        "compare --vary broker=</script>@HERE,127.0.0.1:1 --with warmup=0 --with messages=64";
-    assert_has(&output(site.start(line), 1), "127.0.0.1:1 failed: connect to");
+    site.0.state().batch_errors.push_back(ErrorCode::InvalidRecord);
+    let line = "compare --vary broker=a@HERE,</script>@HERE --with warmup=0 --with messages=64";
+    assert_has(&output(site.start(line), 1), "a failed: write to");
     assert_eq!(std::fs::read_to_string(page(2)).unwrap().matches("</script>").count(), 1);
 }
 
@@ -103,12 +104,55 @@ fn the_report_of_a_comparison_has_an_overview_and_an_image_but_no_folders() {
     output(site.start(line), 0);
     let read = |name| std::fs::read_to_string(site.1.path().join("out").join(name)).unwrap();
     let report = read("README.md");
+    assert_has(&report, "# a vs &lt;b&gt;: sticky at full load\n");
     assert_has(&report, "Each arrow leads from a to <b>.");
     assert_has(&report, "| sticky at full load | × ");
     assert_has(&report, "--with messages=64 --rounds 1\n");
     let image = read("latency.svg");
     assert_has(&image, "■ &lt;b&gt;<");
     assert_eq!(image.matches("'>\n<rect").count(), 2, "each configuration has its bars");
+}
+
+#[test]
+fn a_variation_without_effect_is_refused_before_any_load() {
+    let site = Site::new();
+    for (variation, expected) in [
+        ("acks=all", "two or more values"),
+        ("acks=1,1", "1 is given twice"),
+        ("linger.ms=1,2 --with linger-ms=3", "linger-ms is given twice"),
+        ("acks=1,all,-1", "acks=all and acks=-1 would run sticky with the same settings"),
+        ("linger.ms=1000,1s", "has no effect"),
+        ("payload=random,random:1", "has no effect"),
+        ("fetch.min.bytes=1,1000", "has no effect"),
+        ("message-bytes=10,20 --with payload=/proc/version", "has no effect"),
+        // This broker accepts both, and obeys neither.
+        ("default.replication.factor=1,3", "has no effect"),
+        ("topic-config=flush.ms=1,flush.ms=2", "has no effect"),
+    ] {
+        let line = format!("compare --with broker=HERE --with messages=1 --vary {variation}");
+        assert_has(&output(site.start(&line), 2), expected);
+    }
+    let state = site.0.state();
+    assert!(state.batches.is_empty() && state.topic.is_none() && site.1.files().is_empty());
+}
+
+#[test]
+fn a_comparison_says_what_its_runs_really_had() {
+    let site = Site::new();
+    site.0.state().is_out_of_sync = true;
+    for (variation, expected) in [
+        // The payload is the same, although its default depends on the compression.
+        ("compression.type=none,lz4", "differed in compression (none → lz4)."),
+        ("acks=1,all", "differed in acks (1 → all), idempotent (false → true)."),
+        ("num.partitions=1,2", "differed in partitions (1 → 2)."),
+    ] {
+        let line = "compare --with broker=HERE --with warmup=0 --with messages=64 --rounds 1";
+        let text = output(site.start(&format!("{line} --vary {variation}")), 0);
+        assert_has(&text, expected);
+        assert_has(&text, "Replicas were out of sync");
+    }
+    let page = std::fs::read_to_string(site.1.path().join("ringlog-compare-2/index.html"));
+    assert_has(&page.unwrap(), "<title>acks 1 vs all: sticky at full load</title>");
 }
 
 #[test]

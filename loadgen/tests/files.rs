@@ -1,5 +1,6 @@
 //! Workload files, and options that are refused.
 
+use ringlog_loadgen::options::Options;
 use ringlog_loadgen::workload::{BUILT_IN, resolve};
 use ringlog_testkit::TemporaryFolder;
 
@@ -18,6 +19,27 @@ fn options_override_a_file_and_the_rate_chooses_its_table() {
     assert_eq!(shape("single --rate 1.5M --producers 3"), (3, 1_500_000, None, 0.0));
     assert_eq!(shape("keyed --linger-ms 1"), (50, 0, None, 1.0));
     assert_eq!(shape("fanout --rate 0"), (20, 0, Some(1), 5.0));
+}
+
+#[test]
+fn times_have_units_and_options_have_the_names_of_kafkas_clients() {
+    let parsed = |line: &str| {
+        let options = resolve(&[], &words(line)).unwrap();
+        format!("{:?}", Options { workload: None, ..options })
+    };
+    let folder = TemporaryFolder::empty();
+    let file = folder.write("a.toml", "fetch.min.bytes = 9\nduration = \"2m\"");
+    for (typed, plain) in [
+        ("--duration 1m30s --warmup 500ms --drain 1.5s", "--duration 90 --warmup 0.5 --drain 1.5"),
+        ("keyed --linger.ms 20ms --acks -1", "keyed --linger-ms 20"),
+        (
+            "keyed --batch.size=99 --compression.type lz4",
+            "keyed --batch-bytes 99 --compression lz4",
+        ),
+        (file.to_str().unwrap(), "--min-bytes 9 --duration 120"),
+    ] {
+        assert_eq!(parsed(typed), parsed(plain));
+    }
 }
 
 #[test]
@@ -48,6 +70,7 @@ fn what_is_wrong_in_a_file_is_named() {
         ("a.toml", "[fixed-rate]\nlinger = 3", "unknown key `linger`"),
         ("a.toml", "partitions = \"many\"", "invalid value 'many' for '--partitions"),
         ("a.toml", "topic = \"orders\"", "`topic` can only be given on the command line"),
+        ("a.toml", "bootstrap.servers = \"a:1\"", "can only be given on the command line"),
         ("a.yaml", "producerRat: 5", "unknown key `producerRat`"),
         ("a.toml", "payload = \"/etc/passwd\"", "with --payload instead"),
         ("a.yaml", "payloadFile: etc/passwd", "in the folder `payload`"),

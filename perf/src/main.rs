@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use clap::Parser;
+use ringlog_loadgen::options::parse_seconds;
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU};
@@ -33,8 +34,8 @@ struct Arguments {
     #[arg(long)]
     binaries: Option<PathBuf>,
     /// How long Kafka runs each workload before it is measured
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
-    prewarm: u16,
+    #[arg(long, default_value_t = 60.0, value_name = "TIME", value_parser = parse_seconds)]
+    prewarm: f64,
     /// Compare clusters of this many nodes, with a replica on each. The nodes share one core
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5))]
     nodes: u8,

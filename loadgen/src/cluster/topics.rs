@@ -10,6 +10,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
 use ringlog_wire::api::delete_groups::{self, DeleteGroupsRequest, DeleteGroupsResponse};
 use ringlog_wire::api::delete_topics::{self, DeleteTopicsResponse};
+use ringlog_wire::api::describe_configs::{DescribeConfigsResourceResult, RESOURCE_TOPIC};
 use ringlog_wire::api::find_coordinator::KEY_GROUP;
 
 use super::Cluster;
@@ -97,10 +98,27 @@ impl Cluster {
         })
     }
 
+    /// The settings of the first topic. There are none if the broker does not tell them.
+    pub fn describe_topic(&self) -> Vec<DescribeConfigsResourceResult> {
+        let ask = || self.connect_to_any()?.settings(RESOURCE_TOPIC, &self.topics[0].name);
+        retry(RETRY_TIMEOUT, ask).unwrap_or_default()
+    }
+
+    /// Whether a replica of the run's topics is out of sync.
+    pub fn is_under_replicated(&self) -> Result<bool, Error> {
+        let names: Vec<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
+        let topics = self.ask(&mut self.connect_to_any()?, &names)?.topics;
+        let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        Ok(partitions.any(|it| it.isr_nodes.len() < it.replica_nodes.len()))
+    }
+
     /// Deletes temporary groups and topics. The topics are tried even if a group is refused.
-    pub fn delete(&self, made: &Temporary) -> Result<(), Error> {
+    pub fn clean_up(&self, run_name: &str, made: &Temporary) {
         let groups = made.groups.iter().try_for_each(|group| self.delete_group(group));
-        made.topics.iter().try_for_each(|topic| self.delete_topic(topic)).and(groups)
+        let topics = made.topics.iter().try_for_each(|topic| self.delete_topic(topic));
+        if let Err(error) = topics.and(groups) {
+            say!("ringlog-loadgen: please delete the topics and groups {run_name}*: {error}");
+        }
     }
 
     fn delete_topic(&self, name: &str) -> Result<(), Error> {

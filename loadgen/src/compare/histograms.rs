@@ -23,7 +23,7 @@ const COLUMNS: usize = 2;
 const LINE_HEIGHT: usize = 22;
 const CHART_WIDTH: usize = 440;
 const CHART_HEIGHT: usize = 165;
-const PLOT_LEFT: usize = 45;
+const PLOT_LEFT: usize = 50;
 const PLOT_WIDTH: f64 = 365.0;
 const PLOT_HEIGHT: f64 = 100.0;
 
@@ -157,7 +157,8 @@ fn colour(index: usize) -> &'static str {
     COLOURS[index % COLOURS.len()]
 }
 
-fn escape(text: &str) -> String {
+/// Makes a text safe between the tags of SVG and HTML.
+pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 

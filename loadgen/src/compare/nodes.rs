@@ -1,4 +1,4 @@
-//! Starts the Ringlog nodes of one run, and removes them with their data.
+//! Starts the Ringlog nodes of one run, reads their settings, and removes them with their data.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -9,28 +9,47 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use ringlog_wire::ErrorCode;
+use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::machine::on_cpus;
-use crate::net::control::retry;
+use crate::measure::settings::Settings;
+use crate::net::control::{Control, retry};
 use crate::options::Options;
+
+/// Kafka's number for a broker in DescribeConfigs.
+const RESOURCE_BROKER: i8 = 4;
+/// The fields of a node's log line "serving" that say how it runs. Older builds lack some.
+const SERVING_FIELDS: [&str; 4] = ["shards", "io_backend", "memory", "journal_size"];
 
 /// How the nodes of a configuration are started.
 pub struct NodesPlan {
     pub program: PathBuf,
-    pub flags: Vec<String>,
+    /// What the program says to `--version`, which includes its commit.
+    pub version: String,
+    /// The options and broker settings, with their values.
+    pub given: Vec<(String, String)>,
     /// The CPUs of each node, one for each of its shards.
     pub cpus: Vec<Vec<usize>>,
+    /// Whether a shard gets 512 MiB by default. Otherwise each node takes a quarter of the machine.
+    pub is_memory_limited: bool,
+}
+
+/// The argument of `ringlog` that gives an option or a broker setting its value.
+pub fn flag(key: &str, value: &str) -> String {
+    if key.contains('.') { format!("--set={key}={value}") } else { format!("--{key}={value}") }
 }
 
 /// Running nodes. Dropping them kills them, and deletes the folders that were created for them.
+#[derive(Default)]
 pub struct Nodes {
     /// The addresses of all nodes.
     pub bootstrap: String,
     /// One on each disk. The first also has the logs of the nodes.
     folders: Vec<PathBuf>,
     processes: Vec<Child>,
+    settings: Settings,
 }
 
 impl Nodes {
@@ -39,8 +58,8 @@ impl Nodes {
         let count = plan.cpus.len();
         let addresses = free_addresses(2 * count)?;
         let (clients, controllers) = addresses.split_at(count);
-        let bootstrap = clients.join(",");
-        let mut nodes = Nodes { bootstrap, folders: Vec::new(), processes: Vec::new() };
+        let mut nodes = Nodes::default();
+        nodes.bootstrap = clients.join(",");
         for parent in parents {
             let folder = parent.join(format!("ringlog-compare-data-{}", std::process::id()));
             fs::create_dir(&folder)
@@ -56,11 +75,59 @@ impl Nodes {
             retry(options.timeout(), || {
                 nodes.check_running()?;
                 let brokers = cluster.ask(&mut cluster.connect_to(address)?, &[])?.brokers;
-                let incomplete = || Error::Refused("start".into(), ErrorCode::BrokerNotAvailable);
                 (brokers.len() == count).then_some(()).ok_or_else(incomplete)
             })?;
         }
+        nodes.settings = retry(options.timeout(), || {
+            nodes.read_settings(plan, &mut cluster.connect_to(&clients[0])?)
+        })?;
         Ok(nodes)
+    }
+
+    /// What the first node runs with. An option that it does not report counts as it was given.
+    fn read_settings(&self, plan: &NodesPlan, first: &mut Control) -> Result<Settings, Error> {
+        // The topic's `ringlog.durability` tells what has become of --durability.
+        let options =
+            plan.given.iter().filter(|(key, _)| !key.contains('.') && key != "durability");
+        let mut settings = Settings(options.cloned().collect());
+        settings.set("version", &plan.version);
+        let serving = self.log_lines(1).into_iter().find(|line| line["message"] == "serving");
+        let serving = serving.ok_or_else(incomplete)?;
+        for field in SERVING_FIELDS {
+            if let Some(value) = serving.get(field) {
+                settings.set(&field.replace('_', "-"), plain(value));
+            }
+        }
+        // The load comes over loopback, where `auto` always copies.
+        if settings.get("fetch-path") == Some("auto") {
+            settings.set("fetch-path", "copy");
+        }
+        let mut described = first.settings(RESOURCE_BROKER, "1")?;
+        described.retain(|it| plan.given.iter().any(|(key, _)| *key == it.name));
+        settings.add_described(&described);
+        Ok(settings)
+    }
+
+    /// Adds the nodes' settings to those of a `run`, except those for which the run has no use.
+    pub fn complete(&self, run: &mut Settings) {
+        let has_followers = run.get("replication-factor") != Some("1");
+        let has_readers = has_followers || run.get("groups") != Some("0");
+        for (name, value) in &self.settings.0 {
+            let is_unused = name.starts_with("replica") && !has_followers
+                || name == "fetch-path" && !has_readers;
+            if !is_unused && run.get(name).is_none() {
+                run.set(name, value);
+            }
+        }
+    }
+
+    /// The first node's warning that the setting with this name has no effect, if there is one.
+    pub fn warning_about(&self, name: &str) -> Option<String> {
+        self.log_lines(1).iter().find_map(|line| {
+            let (names, reason) = line["message"].as_str()?.split_once(": has no effect")?;
+            let is_named = names.split([' ', ',', '=']).any(|word| word == name);
+            is_named.then(|| format!("{name} has no effect{reason}"))
+        })
     }
 
     fn add(&mut self, plan: &NodesPlan, address: &str, controllers: &[String]) -> io::Result<()> {
@@ -73,7 +140,8 @@ impl Nodes {
         }) {
             command.env_remove(name);
         }
-        command.args(["--stop-with-parent", "--http-listen=none", "--listen", address]);
+        command.args(["--stop-with-parent", "--http-listen=none", "--log-format=json"]);
+        command.args(["--listen", address]);
         let own = |folder: &PathBuf| Ok(std::path::absolute(folder.join(id.to_string()))?.into());
         let dirs: Vec<OsString> = self.folders.iter().map(own).collect::<io::Result<_>>()?;
         command.arg("--data-dir").arg(dirs.join(",".as_ref()));
@@ -81,11 +149,13 @@ impl Nodes {
             let voters = controllers.iter().zip(1..).map(|(address, id)| format!("{id}@{address}"));
             let voters = voters.collect::<Vec<_>>().join(",");
             command.args(["--node-id", &id.to_string(), "--voters", &voters]);
-            // By default, each node would take a quarter of the machine's memory.
+        }
+        if plan.is_memory_limited {
             command.env("RINGLOG_MEMORY", format!("{}M", 512 * plan.cpus[0].len()));
         }
+        command.args(plan.given.iter().map(|(key, value)| flag(key, value)));
         // In a group of its own, a node outlives Ctrl-C until the run has ended in order.
-        command.args(&plan.flags).process_group(0).stdin(Stdio::null()).stdout(Stdio::null());
+        command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null());
         self.processes.push(command.stderr(File::create(self.log(id))?).spawn()?);
         Ok(())
     }
@@ -94,13 +164,21 @@ impl Nodes {
         self.folders[0].join(format!("{id}.log"))
     }
 
+    /// The fields of each line in a node's log. A line that is not JSON is a string.
+    fn log_lines(&self, id: usize) -> Vec<Value> {
+        let parse = |line: &str| {
+            let event = serde_json::from_str::<Value>(line).unwrap_or_default();
+            event.get("fields").cloned().unwrap_or_else(|| line.into())
+        };
+        fs::read_to_string(self.log(id)).unwrap_or_default().lines().map(parse).collect()
+    }
+
     /// Fails with the end of a node's log if that node has exited.
     pub fn check_running(&mut self) -> Result<(), Error> {
         let mut processes = self.processes.iter_mut().zip(1..);
         let exited = processes.find_map(|(process, id)| Some((id, process.try_wait().ok()??)));
         let Some((id, status)) = exited else { return Ok(()) };
-        let log = fs::read_to_string(self.log(id)).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
+        let lines: Vec<String> = self.log_lines(id).iter().map(plain).collect();
         let end = lines[lines.len().saturating_sub(5)..].join("\n");
         Err(Error::Broker(format!(
             "node {id} has ended with {status}. Its last lines were:\n{end}"
@@ -119,6 +197,16 @@ impl Drop for Nodes {
             }
         }
     }
+}
+
+/// The temporary error of nodes that are still starting.
+fn incomplete() -> Error {
+    Error::Refused("start".into(), ErrorCode::BrokerNotAvailable)
+}
+
+/// A value as text, without the quotes of a string.
+fn plain(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), String::from)
 }
 
 /// Finds free ports below those that the kernel hands out, so that no new connection takes one.

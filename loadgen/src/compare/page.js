@@ -1,6 +1,8 @@
 // Draws the comparison. page.rs puts uPlot and the constant `results` in front of this code.
 
-const VERDICTS = { unjudged: '', noise: 'within spread', uncertain: 'uncertain', better: 'better', worse: 'worse' };
+const VERDICTS = {
+  unjudged: '', withheld: 'no verdict', noise: 'within spread', uncertain: 'uncertain', better: 'better', worse: 'worse',
+};
 const LATENCIES = { produce: 'acknowledgement', 'end-to-end': 'producer to consumer', fetch: 'fetch' };
 
 const distinct = (values) => [...new Set(values)];
@@ -43,6 +45,19 @@ function drawTable() {
         for (const textContent of [ratio, VERDICTS[verdict]]) add(cell, 'small', { textContent, className: verdict });
       }
     }
+  }
+}
+
+function drawSettings({ title, rows, settings }) {
+  const table = add('settings', 'table');
+  const head = add(table, 'tr');
+  for (const textContent of [title, ...rows.map((row) => row.label)]) add(head, 'th', { textContent, scope: 'col' });
+  for (const { name, values, differs, prominent } of settings) {
+    const line = add(table, 'tr');
+    line.classList.toggle('differs', differs);
+    line.classList.toggle('minor', !prominent);
+    add(line, 'th', { textContent: name, scope: 'row' });
+    for (const textContent of values) add(line, 'td', { textContent });
   }
 }
 
@@ -133,6 +148,7 @@ for (const list of ['conclusions', 'warnings']) {
 }
 document.getElementById('origin').textContent = results.origin;
 for (const it of results.cases) {
+  drawSettings(it);
   Object.keys(LATENCIES).forEach((tag) => drawLatencies(it, tag));
   drawTimelines(it);
 }

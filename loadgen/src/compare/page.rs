@@ -8,7 +8,9 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::histograms::{self, COLOURS, STEPS_PER_DECADE};
+use super::caveats::{Caveats, Kind};
+use super::histograms::{self, COLOURS, STEPS_PER_DECADE, escape};
+use super::plan::broker_name;
 use super::results::{Case, Results, Round, Row, milliseconds, title};
 use super::spread::ROUNDS_MIN;
 use crate::error::Error;
@@ -16,13 +18,16 @@ use crate::report::grouped;
 
 /// The percentile curve ends at 99.999 %.
 const PERCENTILE_STEPS: u32 = 60;
+/// The settings that the tables show even if all configurations agree on them.
+const MAIN_SETTINGS: [&str; 6] =
+    ["version", "nodes", "replication-factor", "broker CPUs", "io-backend", "ringlog.durability"];
 
 /// A column of the table.
 struct Figure {
     name: &'static str,
     unit: &'static str,
-    /// Whether more is better. It is `None` for a figure that is only shown, and not judged.
-    more_is_better: Option<bool>,
+    /// It is `None` for a figure that is only shown, and not judged.
+    kind: Option<Kind>,
     of: fn(&Round) -> Option<f64>,
 }
 
@@ -32,52 +37,49 @@ impl Figure {
     }
 }
 
-const fn latency(name: &'static str, of: fn(&Round) -> Option<f64>) -> Figure {
-    Figure { name, unit: "ms", more_is_better: Some(false), of }
+const fn latency(name: &'static str, kind: Kind, of: fn(&Round) -> Option<f64>) -> Figure {
+    Figure { name, unit: "ms", kind: Some(kind), of }
 }
 
-const RATE: Figure = Figure {
-    name: "rate",
-    unit: "msg/s",
-    more_is_better: Some(true),
-    of: |round| Some(round.sum(|report| report.work.messages_per_second)),
-};
+const RATE: Figure =
+    Figure { name: "rate", unit: "msg/s", kind: Some(Kind::Rate), of: |round| Some(round.rate()) };
 const VOLUME: Figure = Figure {
     name: "volume",
     unit: "MB/s",
-    more_is_better: None,
+    kind: None,
     of: |round| Some(round.sum(|report| report.work.megabytes_per_second)),
 };
-const P99: Figure = latency("p99", |round| round.percentile(round.tag(), 0.99));
-const P999: Figure = latency("p99.9", |round| round.percentile(round.tag(), 0.999));
+const P99: Figure = latency("p99", Kind::Tail, |round| round.percentile(round.tag(), 0.99));
+const P999: Figure = latency("p99.9", Kind::Tail, |round| round.percentile(round.tag(), 0.999));
+/// It counts messages, because their bytes depend on compression and on the size of the batches.
 const BROKER_CPU: Figure = Figure {
     name: "broker CPU",
-    unit: "s/GB",
-    more_is_better: Some(false),
+    unit: "µs/msg",
+    kind: Some(Kind::Cpu),
     of: |round| {
-        let gigabytes = round.sum(|it| it.work.bytes as f64 / 1e9 / it.counts.seconds);
-        Some(round.per_second(|report| report.usage.broker_cpu_seconds)? / gigabytes)
+        let messages = round.sum(|it| it.work.messages as f64 / it.counts.seconds);
+        Some(1e6 * round.per_second(|report| report.usage.broker_cpu_seconds)? / messages)
     },
 };
 const DISK_WRITES: Figure = Figure {
     name: "disk",
     unit: "writes/s",
-    more_is_better: None,
+    kind: None,
     of: |round| round.per_second(|report| report.usage.disk_writes),
 };
 
 const FIGURES: [Figure; 11] = [
     RATE,
     VOLUME,
-    latency("p50", |round| round.percentile(round.tag(), 0.5)),
+    latency("p50", Kind::Median, |round| round.percentile(round.tag(), 0.5)),
     P99,
     P999,
-    latency("end-to-end p99", |round| round.percentile("end-to-end", 0.99)),
-    latency("end-to-end p99.9", |round| round.percentile("end-to-end", 0.999)),
+    latency("end-to-end p99", Kind::Consuming, |round| round.percentile("end-to-end", 0.99)),
+    latency("end-to-end p99.9", Kind::Consuming, |round| round.percentile("end-to-end", 0.999)),
     Figure {
         name: "catching up",
         unit: "s",
-        more_is_better: Some(false),
+        kind: Some(Kind::Consuming),
         of: |it| {
             it.reports.iter().filter(|it| it.has_producers).find_map(|it| it.caught_up_seconds)
         },
@@ -87,7 +89,7 @@ const FIGURES: [Figure; 11] = [
     Figure {
         name: "disk",
         unit: "MB/s",
-        more_is_better: None,
+        kind: None,
         of: |round| Some(round.per_second(|report| report.usage.disk_bytes)? / 1e6),
     },
 ];
@@ -98,6 +100,8 @@ const FIGURES: [Figure; 11] = [
 enum Verdict {
     #[default]
     Unjudged,
+    /// A verdict would mislead, for one of the [`Caveats`].
+    Withheld,
     Noise,
     /// The ranges are apart, but the rounds are too few to rule out chance.
     Uncertain,
@@ -121,15 +125,19 @@ fn cell(case: &Case, row: &Row, figure: &Figure) -> Cell {
     let range = if low == high { String::new() } else { format!("{low}–{high}") };
     let first = Some(&case.rows[0]).filter(|it| it.label != row.label && it.failure.is_none());
     let base = first.filter(|_| row.failure.is_none()).and_then(|it| it.spread(figure.of));
-    let Some((base, more_is_better)) = base.zip(figure.more_is_better) else {
+    let Some((base, kind)) = base.zip(figure.kind) else {
         return Cell { median, range, ..Cell::default() };
     };
     let ratio = own.median() / base.median();
+    let caveats = Caveats::of(case.rate, [&case.rows[0], row]);
+    // The rounds that lack a figure are its worst, such as those that never caught up.
+    let lacks_rounds = own.rounds() < row.rounds.len() || base.rounds() < case.rows[0].rounds.len();
     let verdict = match own.differs_from(&base) {
+        _ if lacks_rounds || caveats.withheld.contains(&kind) => Verdict::Withheld,
         None => Verdict::Unjudged,
         Some(false) if own.is_apart_from(&base) => Verdict::Uncertain,
         Some(false) => Verdict::Noise,
-        Some(true) if (ratio > 1.0) == more_is_better => Verdict::Better,
+        Some(true) if (ratio > 1.0) == (kind == Kind::Rate) => Verdict::Better,
         Some(true) => Verdict::Worse,
     };
     Cell { median, range, ratio: format!("× {}", number(ratio)), verdict }
@@ -140,8 +148,8 @@ fn number(value: f64) -> String {
     match value {
         0.0 => "0".into(),
         ..0.1 => format!("{value:.3}"),
-        ..10.0 => format!("{value:.2}"),
-        ..100.0 => format!("{value:.1}"),
+        ..9.995 => format!("{value:.2}"),
+        ..99.95 => format!("{value:.1}"),
         ..1e4 => grouped(value.round() as u64),
         ..1e6 => format!("{}k", number(value / 1e3)),
         _ => format!("{:.2}M", value / 1e6),
@@ -155,7 +163,54 @@ fn figures(results: &Results) -> Vec<&'static Figure> {
     FIGURES.iter().filter(is_known).collect()
 }
 
-/// One sentence that compares a row with its case's first.
+/// A setting with its value in each row of a case.
+#[derive(Serialize)]
+struct Setting<'a> {
+    name: &'a str,
+    values: Vec<&'a str>,
+    differs: bool,
+    /// Whether it is shown without being asked for.
+    prominent: bool,
+}
+
+/// What the runs of a case really had. The settings that differ come first.
+fn settings(case: &Case) -> Vec<Setting<'_>> {
+    let rounds = case.rows.iter().filter_map(|row| row.rounds.first());
+    let known = rounds.filter(|round| round.failure.is_none()).map(|round| &round.settings);
+    let names: BTreeSet<&String> = known.clone().flat_map(|it| it.0.keys()).collect();
+    let mut settings = Vec::new();
+    for name in names {
+        let values = case.rows.iter().map(|row| row.setting(name).unwrap_or("–")).collect();
+        let differs = BTreeSet::from_iter(known.clone().filter_map(|it| it.get(name))).len() > 1;
+        let is_partial = known.clone().any(|it| it.get(name).is_none());
+        let prominent = differs || is_partial || MAIN_SETTINGS.contains(&name.as_str());
+        settings.push(Setting { name, values, differs, prominent });
+    }
+    settings.sort_by_key(|setting| !setting.differs);
+    settings
+}
+
+/// The title of the page, which says what was compared.
+pub fn heading(varied: &[(String, String)], results: &Results) -> String {
+    let part = |(key, values): &(String, String)| match key.as_str() {
+        "broker" => values.split(',').map(broker_name).collect::<Vec<_>>().join(" vs "),
+        _ => format!("{key} {}", values.replace(',', " vs ")),
+    };
+    let mut workloads: Vec<&str> = results.0.iter().map(|case| &*case.workload).collect();
+    workloads.dedup();
+    let load = match (&results.0[..], &workloads[..]) {
+        ([case], _) => title(&case.workload, case.rate),
+        (cases, [workload]) => format!("{workload} at {} rates", cases.len()),
+        _ => workloads.join(", "),
+    };
+    match (varied, &results.labels()[..]) {
+        ([], [] | [_]) => load,
+        ([], labels) => format!("{}: {load}", labels.join(" vs ")),
+        _ => format!("{}: {load}", varied.iter().map(part).collect::<Vec<_>>().join(", and ")),
+    }
+}
+
+/// A paragraph that compares a row with its case's first.
 fn conclusion(case: &Case, row: &Row) -> Option<String> {
     let title = title(&case.workload, case.rate);
     let label = &row.label;
@@ -172,18 +227,33 @@ fn conclusion(case: &Case, row: &Row) -> Option<String> {
         (!names.is_empty()).then(|| format!("{word} in {}", names.join(", ")))
     };
     let lists = [(Verdict::Better, "better"), (Verdict::Worse, "worse")].map(list);
+    let withheld = list((Verdict::Withheld, "There is no verdict on the difference"));
     let found = match lists.into_iter().flatten().collect::<Vec<_>>().join(", and ") {
         _ if row.rounds.len().min(first.rounds.len()) < ROUNDS_MIN => {
             format!("cannot be judged with fewer than {ROUNDS_MIN} rounds")
+        }
+        found if found.is_empty() && withheld.is_some() => {
+            "cannot be called better or worse".into()
         }
         found if found.is_empty() => {
             "shows no difference in rate, latency or CPU time beyond the rounds' spread".into()
         }
         found => format!("is {found}"),
     };
-    let doubts = list((Verdict::Uncertain, " More rounds may confirm a difference"));
-    let doubts = doubts.map_or(String::new(), |it| it + ".");
-    Some(format!("In {title}, compared with {}, {label} {found}.{doubts}", first.label))
+    let mut sentences =
+        vec![format!("In {title}, compared with {}, {label} {found}.", first.label)];
+    let doubts = list((Verdict::Uncertain, "More rounds may confirm a difference"));
+    sentences.extend(doubts.into_iter().chain(withheld).map(|it| it + "."));
+    sentences.extend(Caveats::of(case.rate, [first, row]).sentences);
+    let change = |Setting { name, .. }| {
+        let from = first.setting(name)?;
+        row.setting(name).filter(|to| *to != from).map(|to| format!("{name} ({from} → {to})"))
+    };
+    let changes: Vec<_> = settings(case).into_iter().filter_map(change).collect();
+    if !changes.is_empty() {
+        sentences.push(format!("The runs differed in {}.", changes.join(", ")));
+    }
+    Some(sentences.join(" "))
 }
 
 fn conclusions(results: &Results) -> Vec<String> {
@@ -277,9 +347,17 @@ pub fn text(results: &Results) -> String {
             });
             table.add_row([figure.heading()].into_iter().chain(cells));
         }
+        for Setting { name, values, .. } in settings(case).into_iter().filter(|it| it.prominent) {
+            table.add_row([name].into_iter().chain(values));
+        }
         text += &format!("\n{table}\n");
     }
-    text += "\nEach cell has the median of the rounds, and their range.\n\n";
+    text += "\nEach figure is the median of the rounds, with their range. Volume is after \
+             compression.\n";
+    if results.0.iter().any(|case| case.rate == 0) {
+        text += "At full load, each latency belongs to a different rate.\n";
+    }
+    text += "\n";
     text.extend(conclusions(results).iter().map(|conclusion| format!("- {conclusion}\n")));
     text.extend(warnings(results).iter().map(|warning| format!("- Warning: {warning}\n")));
     text
@@ -288,7 +366,10 @@ pub fn text(results: &Results) -> String {
 /// The histogram and the percentile curve of one kind of latency.
 fn distribution(latencies: &Histogram<u64>) -> Value {
     let quantile = |step| 1.0 - 0.1_f64.powf(f64::from(step) / f64::from(STEPS_PER_DECADE));
-    let curve = (0..=PERCENTILE_STEPS).map(|step| milliseconds(latencies, quantile(step)));
+    // A percentile beyond the last sample would only repeat the maximum, and look like a flat tail.
+    let is_known = |quantile: f64| (1.0 - quantile) * latencies.len() as f64 >= 1.0;
+    let quantiles = (0..=PERCENTILE_STEPS).map(quantile);
+    let curve = quantiles.map(|it| is_known(it).then(|| milliseconds(latencies, it)));
     json!({ "bars": histograms::bars(latencies), "curve": curve.collect::<Vec<_>>() })
 }
 
@@ -308,12 +389,17 @@ fn row_data(case: &Case, row: &Row, figures: &[&Figure]) -> Value {
 }
 
 /// Writes `latency.svg`, `README.md` and `index.html` into `folder`, and returns the last path.
-pub fn write(results: &Results, folder: &Path) -> Result<PathBuf, Error> {
+pub fn write(heading: &str, results: &Results, folder: &Path) -> Result<PathBuf, Error> {
     let figures = figures(results);
     let case_data = |case: &Case| {
         let rows: Vec<_> = case.rows.iter().map(|row| row_data(case, row, &figures)).collect();
-        let title = title(&case.workload, case.rate);
-        json!({ "title": title, "workload": case.workload, "rate": case.rate, "rows": rows })
+        json!({
+            "title": title(&case.workload, case.rate),
+            "workload": case.workload,
+            "rate": case.rate,
+            "rows": rows,
+            "settings": settings(case),
+        })
     };
     let data = json!({
         "stepsPerDecade": STEPS_PER_DECADE,
@@ -328,7 +414,7 @@ pub fn write(results: &Results, folder: &Path) -> Result<PathBuf, Error> {
     let page = format!(
         "{}<style>{}</style>\n<script type=\"module\">\n{}\n\
          {{\nconst results = {};\n{}}}\n</script>\n",
-        include_str!("page.html"),
+        include_str!("page.html").replace("{heading}", &escape(heading)),
         include_str!("../../../broker/console/web/vendor/uPlot.min.css"),
         include_str!("../../../broker/console/web/vendor/uPlot.esm.js"),
         // A label must not be able to end the script.
@@ -346,7 +432,8 @@ pub fn write(results: &Results, folder: &Path) -> Result<PathBuf, Error> {
             .map(|()| path)
     };
     let readme = format!(
-        "# Comparison\n\n{}![Latency histograms](latency.svg)\n{}\n{}\n",
+        "# {}\n\n{}![Latency histograms](latency.svg)\n{}\n{}\n",
+        escape(heading),
         overview(results).unwrap_or_default(),
         text(results),
         origin(results),
@@ -354,4 +441,60 @@ pub fn write(results: &Results, folder: &Path) -> Result<PathBuf, Error> {
     write("latency.svg", histograms::svg(results))?;
     write("README.md", readme)?;
     write("index.html", page)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::measure::hdr_log::{Interval, Logged};
+    use crate::measure::meter::{MILLISECOND, histogram};
+    use crate::report::Report;
+
+    /// Compares `b` with `a`. Before the `change`, it is `speed` times as good in every figure.
+    #[track_caller]
+    fn check(speed: f64, change: fn(&mut Report), expected: &str) {
+        let log = |speed: f64| {
+            let mut report = Report { has_producers: true, ..Report::default() };
+            report.settings.set("producers", 1);
+            report.settings.set("replication-factor", 1);
+            report.counts.seconds = 1.0;
+            report.usage.broker_cpu_seconds = Some(1.0);
+            report.work.messages_per_second = 1000.0 * speed;
+            report.work.messages = report.work.messages_per_second as u64;
+            report.work.bytes = 100 * report.work.messages;
+            let mut latencies = histogram();
+            latencies.record((100.0 / speed) as u64 * MILLISECOND).unwrap();
+            Logged {
+                report,
+                intervals: vec![Interval { tag: "produce".into(), second: 0, latencies }],
+            }
+        };
+        let mut results = Results::default();
+        for _ in 0..ROUNDS_MIN {
+            let mut changed = log(speed);
+            change(&mut changed.report);
+            results.row("w", 0, "a").add(Round::merge(&[log(1.0)]));
+            results.row("w", 0, "b").add(Round::merge(&[changed]));
+        }
+        let text = conclusions(&results).concat();
+        assert!(text.contains(expected), "{expected:?} is missing in: {text}");
+    }
+
+    #[test]
+    fn the_same_cpu_time_for_the_same_messages_is_no_difference() {
+        check(1.0, |it| it.work.bytes /= 3, "b shows no difference");
+        check(1.0, |it| it.usage.broker_cpu_seconds = Some(2.0), "worse in broker CPU (× 2.00).");
+    }
+
+    #[test]
+    fn a_figure_that_flatters_one_side_gets_no_verdict() {
+        check(0.5, |it| it.is_rate_missed = true, "b is worse in rate (× 0.50). There is no");
+        check(2.0, |it| it.are_consumers_behind = true, "b cannot be called better or worse");
+        check(0.5, |it| it.is_generator_saturated = true, "b is worse in broker CPU");
+        check(2.0, |it| it.is_generator_saturated = true, "b is better in rate (× 2.00), p50");
+        check(2.0, |it| it.work.messages_per_second = 1000.0, "b is better in broker CPU");
+        check(2.0, |it| it.settings.set("message-bytes", 1), "b is better in p50");
+        check(2.0, |it| it.settings.0.clear(), "The settings of one side are unknown");
+        check(2.0, |it| it.settings.set("acks", 0), "b is better in rate (× 2.00), broker CPU");
+    }
 }

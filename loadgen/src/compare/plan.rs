@@ -1,20 +1,26 @@
 //! Turns the options of a comparison into its configurations, one for each combination of values.
 
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ringlog_shard::placement::Cpus;
 
-use super::Arguments;
-use super::nodes::NodesPlan;
+use super::nodes::{Nodes, NodesPlan, flag};
+use super::{Arguments, trial};
 use crate::error::Error;
 use crate::options::{CpuList, Options};
 use crate::workload;
 
 /// The page has this many colours.
 pub const CONFIGURATIONS_MAX: usize = 12;
+/// The type that statfs(2) gives for tmpfs.
+const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 /// The options that the comparison sets itself, each with what the user can do instead.
-const RESERVED: [(&[&str], &str); 5] = [
+const RESERVED: [(&[&str], &str); 7] = [
+    (&["set"], "use the name of the setting as the key"),
+    (&["log", "log-format"], "the comparison reads the nodes' logs"),
     (&["topic", "append"], "each run creates and deletes its own topics"),
     (&["bootstrap-server"], "use broker=HOST:PORT"),
     (&["cpus"], "use --broker-cpus or --load-cpus"),
@@ -37,8 +43,12 @@ pub enum Broker {
 pub struct Configuration {
     pub label: String,
     pub broker: Broker,
-    /// Why this machine cannot measure the configuration well.
-    pub warning: Option<String>,
+    /// The varied keys other than `broker`, with their values.
+    pub varied: Vec<(String, String)>,
+    /// Why the configuration cannot be measured well.
+    pub warnings: Vec<String>,
+    /// The options of the load that the workload overrides, and those that override it.
+    defaults: Vec<&'static str>,
     load: Vec<String>,
     load_cpus: Vec<usize>,
 }
@@ -48,8 +58,39 @@ impl Configuration {
     pub fn options(&self, workload: &str, rate: Option<&str>) -> Result<Options, Error> {
         let mut words = [&[workload.to_owned()], &self.load[..]].concat();
         words.extend(rate.map(|rate| format!("--rate={rate}")));
-        let options = workload::resolve(&["--json", "--warmup=2"], &words)?;
+        let options = workload::resolve(&self.defaults, &words)?;
         Ok(Options { cpus: Some(CpuList(self.load_cpus.clone())), ..options })
+    }
+
+    /// Starts the nodes unless the broker runs already, and puts the address into `options`.
+    pub fn start(&self, dirs: &[PathBuf], options: &mut Options) -> Result<Option<Nodes>, Error> {
+        match &self.broker {
+            Broker::Running(address) => {
+                options.bootstrap_server.clone_from(address);
+                Ok(None)
+            }
+            Broker::Started(plan) => {
+                let nodes = Nodes::start(plan, dirs, options)?;
+                options.bootstrap_server.clone_from(&nodes.bootstrap);
+                Ok(Some(nodes))
+            }
+        }
+    }
+
+    /// The address of the broker, or its program.
+    pub fn target(&self) -> &OsStr {
+        match &self.broker {
+            Broker::Running(address) => address.as_ref(),
+            Broker::Started(plan) => plan.program.as_ref(),
+        }
+    }
+
+    /// The CPUs of each node that is started.
+    fn node_cpus(&self) -> &[Vec<usize>] {
+        match &self.broker {
+            Broker::Running(_) => &[],
+            Broker::Started(plan) => &plan.cpus,
+        }
     }
 }
 
@@ -64,15 +105,25 @@ pub fn rates(arguments: &Arguments) -> Vec<Option<&str>> {
     if rates.is_empty() { vec![None] } else { rates }
 }
 
+/// The one name of a key that has several, such as `linger.ms` and `linger-ms`.
+pub fn canonical(key: &str) -> &str {
+    workload::option_named(key).unwrap_or(key)
+}
+
 /// Makes and checks the configurations.
 pub fn configurations(arguments: &Arguments) -> Result<Vec<Configuration>, Error> {
     let shortcuts = [("nodes", &arguments.nodes), ("duration", &arguments.duration)];
     let mut fixed: Vec<(&str, &str)> = arguments.with.iter().map(|it| (&*it.0, &*it.1)).collect();
     fixed.extend(shortcuts.iter().filter_map(|(key, value)| Some((*key, value.as_deref()?))));
+    let keys = fixed.iter().map(|it| it.0).chain(arguments.vary.iter().map(|it| &*it.0));
+    let keys = keys.map(canonical).filter(|key| !matches!(*key, "topic-config" | "rate"));
+    if let Some(key) = repeated(keys) {
+        return Err(Error::Usage(format!("{key} is given twice")));
+    }
     let mut combinations = vec![Vec::new()];
     for (key, values) in arguments.vary.iter().filter(|(key, _)| key != "rate") {
-        if key != "topic-config" && fixed.iter().chain(&combinations[0]).any(|it| it.0 == key) {
-            return Err(Error::Usage(format!("--vary: {key} is given twice")));
+        if let Some(value) = repeated(values.split(',')).filter(|_| key != "broker") {
+            return Err(Error::Usage(format!("--vary {key}: {value} is given twice")));
         }
         let extend = |before: Vec<_>| {
             values.split(',').map(move |it| [&before[..], &[(&**key, it)]].concat())
@@ -89,25 +140,38 @@ pub fn configurations(arguments: &Arguments) -> Result<Vec<Configuration>, Error
         if all.iter().any(|other| other.label == label) {
             label = format!("{label} #{}", all.len() + 1);
         }
-        let configuration = configuration(arguments, label, &[&fixed[..], varied].concat())?;
-        let fixed_rate = arguments.percent.first().map(|_| Some("1"));
-        for rate in rates(arguments).into_iter().chain(fixed_rate) {
-            let mut workloads = arguments.workloads.iter();
-            workloads.try_for_each(|workload| configuration.options(workload, rate).map(drop))?;
-        }
-        all.push(configuration);
+        all.push(configuration(arguments, label, &fixed, varied)?);
     }
-    match all.iter().find_map(|it| it.warning.clone()) {
-        Some(unused) if all.iter().all(|it| matches!(it.broker, Broker::Running(_))) => {
-            Err(Error::Usage(unused))
+    equalize(&mut all);
+    trial::check(arguments, &all)?;
+    Ok(all)
+}
+
+fn repeated<'a>(mut words: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let mut seen = BTreeSet::new();
+    words.find(|word| !seen.insert(*word))
+}
+
+/// Gives all configurations the defaults that one of them needs, so that those favour none.
+fn equalize(all: &mut [Configuration]) {
+    let has_cluster = all.iter().any(|it| it.node_cpus().len() > 1);
+    let is_load_cpu_shared =
+        all.iter().any(|it| it.node_cpus().concat().iter().any(|cpu| it.load_cpus.contains(cpu)));
+    let mut varied = all.iter().flat_map(|it| &it.varied);
+    let varies_compression = varied
+        .any(|(key, value)| key.starts_with("compression") || value.starts_with("compression"));
+    for configuration in all {
+        configuration.defaults.extend(varies_compression.then_some("--payload=json"));
+        configuration.load.extend(is_load_cpu_shared.then(|| "--spin-micros=0".into()));
+        if let Broker::Started(plan) = &mut configuration.broker {
+            plan.is_memory_limited = has_cluster;
         }
-        _ => Ok(all),
     }
 }
 
 fn label(varied: &[(&str, &str)]) -> String {
     let part = |(key, value): &(&str, &str)| match *key {
-        "broker" => value.split('@').next().unwrap_or(value).to_owned(),
+        "broker" => broker_name(value).to_owned(),
         _ => format!("{key}={value}"),
     };
     if varied.is_empty() {
@@ -120,40 +184,91 @@ fn label(varied: &[(&str, &str)]) -> String {
 fn configuration(
     arguments: &Arguments,
     label: String,
-    pairs: &[(&str, &str)],
+    fixed: &[(&str, &str)],
+    varied: &[(&str, &str)],
 ) -> Result<Configuration, Error> {
+    let pairs: Vec<_> = fixed.iter().chain(varied).map(|it| (canonical(it.0), it.1)).collect();
     let mut load = Vec::new();
-    let mut flags = Vec::new();
-    for &(key, value) in pairs {
+    let mut given = Vec::new();
+    for &(key, value) in &pairs {
         if let Some((_, advice)) = RESERVED.iter().find(|reserved| reserved.0.contains(&key)) {
             return Err(Error::Usage(format!("{key} cannot be given in a comparison: {advice}")));
         }
         match key {
             "broker" | "nodes" | "rate" => {}
             // Both programs have this option. The broker's is the one worth comparing.
-            "spin-micros" => flags.push(format!("--{key}={value}")),
-            _ if workload::is_option(key) => load.push(format!("--{key}={value}")),
-            _ if key.contains('.') => flags.push(format!("--set={key}={value}")),
-            _ => flags.push(format!("--{key}={value}")),
+            "spin-micros" => given.push((key.to_owned(), value.to_owned())),
+            _ if workload::option_named(key).is_some() => load.push(format!("--{key}={value}")),
+            _ => given.push((key.to_owned(), value.to_owned())),
         }
     }
-    let (load_cpus, broker_cpus) = divide_cpus(arguments);
-    let target =
-        value_of(pairs, "broker").map_or("ringlog", |it| it.split_once('@').map_or(it, |it| it.1));
-    if target.contains(':') && !target.contains('/') {
-        flags.extend(value_of(pairs, "nodes").map(|nodes| format!("--nodes={nodes}")));
-        let unused = (!flags.is_empty()).then(|| flags.join(" "));
-        let warning = unused.map(|flags| format!("A running broker does not get {flags}."));
-        return Ok(Configuration {
-            label,
-            broker: Broker::Running(target.into()),
-            warning,
-            load,
-            load_cpus,
-        });
+    let mut flags: Vec<_> = given.iter().map(|(key, value)| flag(key, value)).collect();
+    let mut warnings = Vec::new();
+    let target = value_of(&pairs, "broker").map_or("ringlog", without_name);
+    let broker = if is_address(target) {
+        flags.extend(value_of(&pairs, "nodes").map(|nodes| flag("nodes", nodes)));
+        warnings = check_running(arguments, &flags)?;
+        Broker::Running(target.into())
+    } else {
+        let program = find_program(target);
+        let version = version_of(&program, &flags)?;
+        let cpus = place_nodes(arguments, &pairs)?;
+        if BTreeSet::from_iter(cpus.concat()).len() < cpus.concat().len() {
+            warnings.push("The nodes shared their CPUs with each other.".into());
+        }
+        let is_tmpfs = |dir| rustix::fs::statfs(dir).is_ok_and(|it| it.f_type == TMPFS_MAGIC);
+        if arguments.data_dir.iter().any(is_tmpfs) {
+            warnings.push("--data-dir is in memory, where a flush costs nothing.".into());
+        }
+        Broker::Started(NodesPlan { program, version, given, cpus, is_memory_limited: false })
+    };
+    let varied = varied.iter().filter(|(key, _)| *key != "broker");
+    Ok(Configuration {
+        label,
+        broker,
+        varied: varied.map(|&(key, value)| (key.into(), value.into())).collect(),
+        warnings,
+        defaults: vec!["--json", "--warmup=2"],
+        load,
+        load_cpus: divide_cpus(arguments).0,
+    })
+}
+
+/// What the page calls a value of `broker`.
+pub fn broker_name(broker: &str) -> &str {
+    broker.split_once('@').map_or(broker, |(name, _)| name)
+}
+
+fn without_name(broker: &str) -> &str {
+    broker.split_once('@').map_or(broker, |(_, target)| target)
+}
+
+fn is_address(target: &str) -> bool {
+    target.contains(':') && !target.contains('/')
+}
+
+/// Returns the warnings about a running broker. It cannot get `flags`, so they are an error unless
+/// the comparison starts another broker.
+fn check_running(arguments: &Arguments, flags: &[String]) -> Result<Vec<String>, Error> {
+    let mut warnings = Vec::new();
+    if !flags.is_empty() {
+        let unused = format!("A running broker does not get {}.", flags.join(" "));
+        let brokers = arguments.vary.iter().filter(|(key, _)| key == "broker");
+        if brokers.flat_map(|(_, values)| values.split(',')).map(without_name).all(is_address) {
+            return Err(Error::Usage(unused));
+        }
+        warnings.push(unused);
     }
-    let program = find_program(target, &flags)?;
-    let nodes = count_nodes(pairs)?;
+    if arguments.prewarm == 0.0 {
+        warnings.push("Without --prewarm, a broker on a JVM is slow in its first runs.".into());
+    }
+    Ok(warnings)
+}
+
+/// The CPUs of each node.
+fn place_nodes(arguments: &Arguments, pairs: &[(&str, &str)]) -> Result<Vec<Vec<usize>>, Error> {
+    let (load_cpus, broker_cpus) = divide_cpus(arguments);
+    let nodes = count_nodes(arguments, pairs)?;
     let shards = value_of(pairs, "shards").and_then(|it| it.parse().ok());
     let per_node = shards.unwrap_or(broker_cpus.len() / nodes).max(1);
     // The nodes take the load's CPUs too, before two shards have to share one.
@@ -165,21 +280,17 @@ fn configuration(
         return Err(Error::Usage(text));
     }
     let taken: Vec<usize> = usable.iter().copied().cycle().take(nodes * per_node).collect();
-    let is_shared = taken.len() > usable.len() || taken.iter().any(|it| load_cpus.contains(it));
-    load.extend(is_shared.then(|| "--spin-micros=0".into()));
-    let warning = is_shared.then(|| "Shards shared their CPUs with each other or the load.".into());
-    let cpus = taken.chunks(per_node).map(<[usize]>::to_vec).collect();
-    let broker = Broker::Started(NodesPlan { program, flags, cpus });
-    Ok(Configuration { label, broker, warning, load, load_cpus })
+    Ok(taken.chunks(per_node).map(<[usize]>::to_vec).collect())
 }
 
 fn value_of<'a>(pairs: &[(&str, &'a str)], key: &str) -> Option<&'a str> {
     pairs.iter().rfind(|pair| pair.0 == key).map(|pair| pair.1)
 }
 
-fn count_nodes(pairs: &[(&str, &str)]) -> Result<usize, Error> {
+fn count_nodes(arguments: &Arguments, pairs: &[(&str, &str)]) -> Result<usize, Error> {
     let of_replication = pairs.iter().find(|pair| pair.0.contains("replica"));
-    let default = if of_replication.is_some() { "3" } else { "1" };
+    let varies_acks = arguments.vary.iter().any(|(key, _)| key == "acks");
+    let default = if of_replication.is_some() || varies_acks { "3" } else { "1" };
     match (value_of(pairs, "nodes").unwrap_or(default).parse(), of_replication) {
         (Ok(1), Some((key, value))) if *value != "1" => {
             Err(Error::Usage(format!("{key} needs more than one node")))
@@ -204,16 +315,20 @@ pub fn divide_cpus(arguments: &Arguments) -> (Vec<usize>, Vec<usize>) {
     (load, brokers)
 }
 
-/// Finds a program beside this one or on the PATH, and lets it check the names of its `flags`.
-fn find_program(name: &str, flags: &[String]) -> Result<PathBuf, Error> {
+/// Finds a program beside this one or on the PATH.
+fn find_program(name: &str) -> PathBuf {
     let beside = std::env::current_exe().ok().map(|own| own.with_file_name(name));
-    let program = beside.filter(|it| !name.contains('/') && it.is_file()).unwrap_or(name.into());
-    let refused = |program: &Path, why: &str| Error::Usage(format!("{}: {why}", program.display()));
-    let output = Command::new(&program).args(flags).arg("--version").output().map_err(|error| {
-        refused(&program, &format!("{error}. A broker is a build of Ringlog, or HOST:PORT"))
+    beside.filter(|it| !name.contains('/') && it.is_file()).unwrap_or(name.into())
+}
+
+/// Asks a program for its version, and lets it check the names of its `flags`.
+fn version_of(program: &Path, flags: &[String]) -> Result<String, Error> {
+    let refused = |why: &str| Error::Usage(format!("{}: {why}", program.display()));
+    let output = Command::new(program).args(flags).arg("--version").output().map_err(|error| {
+        refused(&format!("{error}. A broker is a build of Ringlog, or HOST:PORT"))
     })?;
     match String::from_utf8_lossy(&output.stderr).split("\n\n").next() {
-        Some(why) if !output.status.success() => Err(refused(&program, why)),
-        _ => Ok(program),
+        Some(why) if !output.status.success() => Err(refused(why)),
+        _ => Ok(String::from_utf8_lossy(&output.stdout).trim().replace("ringlog ", "")),
     }
 }

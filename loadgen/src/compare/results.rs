@@ -8,6 +8,7 @@ use hdrhistogram::Histogram;
 use super::spread::Spread;
 use crate::measure::hdr_log::Logged;
 use crate::measure::meter::histogram;
+use crate::measure::settings::Settings;
 use crate::report::{Report, grouped};
 
 /// One second of a round.
@@ -18,9 +19,14 @@ pub struct Point {
 }
 
 /// One run of one configuration, on all load machines together.
+#[derive(Default)]
 pub struct Round {
     /// The report of each load machine. There is at least one.
     pub reports: Vec<Report>,
+    /// What the run really had.
+    pub settings: Settings,
+    /// The mean number of messages that waited for an answer.
+    pub in_flight: f64,
     /// All samples of each kind of latency, by its tag.
     pub latencies: BTreeMap<String, Histogram<u64>>,
     /// The complete seconds of the producers, or of the consumers if there are no producers.
@@ -36,8 +42,9 @@ impl Round {
         let failure =
             failed.map(|it| it.counts.failure.clone().unwrap_or("--verify failed".into()));
         let began = reports.iter().map(|report| report.began).fold(f64::MAX, f64::min);
-        let mut round =
-            Round { reports, latencies: BTreeMap::new(), timeline: Vec::new(), failure };
+        let mut settings = reports[0].settings.clone();
+        settings.set("load machines", reports.len());
+        let mut round = Round { reports, settings, failure, ..Round::default() };
         let mut seconds = BTreeMap::new();
         for Logged { report, intervals } in logs {
             for interval in intervals {
@@ -51,6 +58,9 @@ impl Round {
                 }
             }
         }
+        // This is Little's law.
+        let mean_seconds = round.latencies.get(round.tag()).map_or(0.0, Histogram::mean) / 1e9;
+        round.in_flight = round.rate() * mean_seconds;
         let point =
             |it: &Histogram<u64>| Point { messages: it.len(), p99_ms: milliseconds(it, 0.99) };
         Round { timeline: seconds.values().map(point).collect(), ..round }
@@ -65,6 +75,11 @@ impl Round {
     pub fn sum(&self, figure: fn(&Report) -> f64) -> f64 {
         let counts = |report: &&Report| report.has_producers || self.tag() == "fetch";
         self.reports.iter().filter(counts).map(figure).sum()
+    }
+
+    /// The messages per second.
+    pub fn rate(&self) -> f64 {
+        self.sum(|report| report.work.messages_per_second)
     }
 
     /// A count of the brokers divided by its seconds. All generators that can see it see the same.
@@ -107,14 +122,19 @@ impl Row {
         {
             self.warnings.insert("The load machines did not start together.".into());
         }
-        let size = |it: &Report| it.work.bytes as f64 / it.work.messages as f64;
         let differs =
-            |it: &Report| it.setup != first.setup || (size(it) / size(first)).ln().abs() > 0.2;
-        if self.rounds.iter().any(|earlier| differs(&earlier.reports[0])) {
-            self.warnings.insert("The rounds differ in their setup or message size.".into());
+            |it: &Round| it.reports[0].setup != first.setup || it.settings != round.settings;
+        if round.failure.is_none() && self.rounds.iter().any(differs) {
+            self.warnings
+                .insert("The rounds of one configuration differ in their settings.".into());
         }
         self.failure = self.failure.take().or(round.failure.clone());
         self.rounds.push(round);
+    }
+
+    /// The value that a setting had in the first round.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.rounds.first()?.settings.get(name)
     }
 
     /// The samples of all rounds together, for each tag that has any.
@@ -181,7 +201,8 @@ impl Results {
     /// The lowest median rate that a configuration has reached in this workload at full load.
     pub fn slowest_rate(&self, workload: &str) -> Option<f64> {
         let rows = self.rows().filter(|(case, _)| case.workload == workload && case.rate == 0);
-        let rate = |round: &Round| Some(round.sum(|report| report.work.messages_per_second));
+        let rows = rows.filter(|(_, row)| row.failure.is_none());
+        let rate = |round: &Round| Some(round.rate());
         rows.filter_map(|(_, row)| Some(row.spread(rate)?.median())).reduce(f64::min)
     }
 }

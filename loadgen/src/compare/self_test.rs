@@ -10,7 +10,7 @@ use super::results::{Case, Results, Round, Row};
 use super::{Session, Summary, create_folder, hardware, plan};
 use crate::error::Error;
 use crate::interrupt;
-use crate::options::{CpuList, parse_cpus, parse_pair};
+use crate::options::{CpuList, parse_cpus, parse_pair, parse_seconds};
 use crate::report::grouped;
 
 /// A resource counts as the limit from this share of its capacity on.
@@ -32,9 +32,8 @@ pub struct Arguments {
     #[arg(long, default_value = ".", value_delimiter = ',', value_name = "DIR")]
     data_dir: Vec<PathBuf>,
     /// How long each run measures. The bare disks get a quarter of that
-    #[arg(long, default_value_t = 40, value_name = "SECONDS")]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
-    duration: u16,
+    #[arg(long, default_value_t = 40.0, value_name = "TIME", value_parser = parse_seconds)]
+    duration: f64,
     /// Set an option of `run` or of `ringlog`, or a broker setting. You can repeat this option
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
     with: Vec<(String, String)>,
@@ -66,7 +65,7 @@ fn doublings(max: usize) -> Vec<usize> {
 pub fn run(own: Arguments) -> Result<Summary, Error> {
     interrupt::watch()?;
     let Arguments { workloads, data_dir, duration, with, load_cpus, output } = own;
-    let span = Duration::from_secs(duration.into()) / 4;
+    let span = Duration::from_secs_f64(duration) / 4;
     let duration = Some(duration.to_string());
     let mut arguments = super::Arguments {
         workloads,
@@ -81,7 +80,7 @@ pub fn run(own: Arguments) -> Result<Summary, Error> {
     let shards = doublings(broker_cpus.len());
     let counts: Vec<_> = shards.iter().map(usize::to_string).collect();
     arguments.vary.push(("shards".into(), counts.join(",")));
-    let has_producers = arguments.with.iter().any(|(key, _)| key == "producers");
+    let has_producers = arguments.with.iter().any(|(key, _)| plan::canonical(key) == "producers");
     if broker_cpus.len() > SHARDS_OF_WORKLOADS && !has_producers {
         let producers = PRODUCERS_PER_SHARD * broker_cpus.len();
         arguments.with.push(("producers".into(), producers.to_string()));
@@ -160,17 +159,16 @@ fn limit(shares: [Option<f64>; 3]) -> String {
 fn curve(case: &Case, shards: &[usize], capacity: &Capacity) -> String {
     let title = format!("{}: shards", case.workload);
     let mut table = table(&[&title, "msg/s", "", "cores", "disks", "load", "limited by"]);
-    let rate = |round: &Round| round.sum(|report| report.work.messages_per_second);
-    let best = case.rows.iter().flat_map(|row| &row.rounds).map(rate).fold(1.0, f64::max);
+    let best = case.rows.iter().flat_map(|row| &row.rounds).map(Round::rate).fold(1.0, f64::max);
     for (Row { rounds, failure, .. }, count) in case.rows.iter().zip(shards) {
         let Some(round) = rounds.first().filter(|_| failure.is_none()) else {
             table.add_row([count.to_string(), "failed".into()]);
             continue;
         };
-        let bar = "#".repeat((BAR_WIDTH * rate(round) / best).round() as usize);
+        let bar = "#".repeat((BAR_WIDTH * round.rate() / best).round() as usize);
         let used = shares(round, *count, capacity);
         let percents = used.map(|it| it.map_or("?".into(), |it| format!("{:.0} %", it * 100.0)));
-        let start = [count.to_string(), grouped(rate(round) as u64), bar];
+        let start = [count.to_string(), grouped(round.rate() as u64), bar];
         table.add_row(start.into_iter().chain(percents).chain([limit(used)]));
     }
     format!("\n{table}\n")

@@ -1,6 +1,8 @@
 //! Sums up a run in its report, with the reasons to doubt its figures.
 
 use super::collector::Collector;
+use super::meter::SECOND;
+use super::settings::Settings;
 use super::usage::Usage;
 use crate::machine::{self, Host};
 use crate::options::{Acks, Options};
@@ -9,7 +11,7 @@ use crate::worker::Shared;
 
 /// A rate counts as missed if more than this fraction of the messages was overdue at the end.
 const OVERDUE_MAX: f64 = 0.05;
-/// At full load, the generator may be the limit from this fraction of its CPUs' time on.
+/// The generator may be the limit from this fraction of its CPUs' time on.
 const OWN_CPU_MAX: f64 = 0.9;
 /// At a fixed rate, the generator's own delay matters from this fraction of the p99 on.
 const OWN_DELAY_MAX: f64 = 0.25;
@@ -43,9 +45,16 @@ impl Report {
         let lingering = rate as f64 * options.producing.linger_ms / 1e3;
         let is_late = overdue - lingering > OVERDUE_MAX * messages_total as f64;
         let has_caught_up = options.consuming.backlog > 0 && counts.caught_up_after <= elapsed;
+        let is_rate_missed = rate > 0 && (is_late || counts.unsent > 0);
+        let worked = usage.own_cpu_seconds - counts.spun as f64 / SECOND as f64;
+        let is_busy = seconds > 1.0 && worked > OWN_CPU_MAX * seconds * options.workers() as f64;
+        // The last messages may wait for a whole fetch, and so may the fetch after them.
+        let last_fetches = 2.0 * f64::from(options.consuming.max_wait_ms) / 1e3;
+        let has_read_late = counts.seconds - last_fetches > (1.0 + OVERDUE_MAX) * seconds;
         let mut report = Report {
             workload: workload_name(options),
             setup: setup(shared),
+            settings: Settings::default(),
             rate,
             began: shared.start().1.as_secs_f64() + options.warmup,
             work: Work::of(meter, seconds.max(0.0)),
@@ -56,7 +65,9 @@ impl Report {
             commit_latency: Latency::of(&measured.commit.latencies),
             own_delay: Latency::of(&measured.own_delay.latencies),
             caught_up_seconds: has_caught_up.then_some(counts.caught_up_after),
-            is_rate_missed: rate > 0 && (is_late || counts.unsent > 0),
+            is_rate_missed,
+            is_generator_saturated: is_busy && (rate == 0 || is_rate_missed),
+            are_consumers_behind: shared.arrivals.is_some() && (has_read_late || counts.unread > 0),
             counts,
             usage,
             stopped: crate::interrupt::was_asked(),
@@ -74,11 +85,15 @@ impl Report {
         report
     }
 
+    /// Whether the generator's own delay is a large part of the p99.
+    pub(crate) fn is_generator_late(&self) -> bool {
+        let delays = self.own_delay.zip(self.work.latency);
+        delays.is_some_and(|(own, all)| own.p99_us > OWN_DELAY_MAX * all.p99_us)
+    }
+
     fn doubts(&self, options: &Options) -> Vec<String> {
         let Report { counts, usage, .. } = self;
-        let own_cpu = usage.own_cpu_seconds / counts.seconds / options.workers() as f64;
         let other_cpu = usage.other_cpu_seconds / counts.seconds / self.host.cpus as f64;
-        let delays = self.own_delay.zip(self.work.latency);
         let doubts = [
             (self.is_rate_missed, "The rate was missed, so latency grows with the run's length."),
             (
@@ -86,11 +101,11 @@ impl Report {
                 "Some messages never arrived. They count only with their waiting time so far.",
             ),
             (
-                self.rate == 0 && own_cpu > OWN_CPU_MAX,
+                self.is_generator_saturated,
                 "The generator used over 90 % of its CPU time, so it may have been the limit.",
             ),
             (
-                delays.is_some_and(|(own, all)| own.p99_us > OWN_DELAY_MAX * all.p99_us),
+                self.is_generator_late(),
                 "The generator itself was late by over a quarter of the p99. Give it more CPUs.",
             ),
             (
@@ -109,7 +124,11 @@ impl Report {
                 options.producing.acks == Acks::None,
                 "With acks=0, a message counts as acknowledged once it is in the socket's buffer.",
             ),
-            (counts.retries > 0, "Some batches failed and were sent again."),
+            (self.are_consumers_behind, "The consumers did not keep up with the producers."),
+            (
+                counts.retries > 0 || !counts.errors.is_empty(),
+                "Some requests failed and were sent again.",
+            ),
             (self.stopped, "The run was stopped early."),
         ];
         doubts.iter().filter(|doubt| doubt.0).map(|doubt| doubt.1.into()).collect()

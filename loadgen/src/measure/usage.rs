@@ -10,6 +10,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{major, minor};
+use rustix::process::Pid;
+use rustix::thread::{CpuSet, sched_getaffinity};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::watch::Directory;
@@ -73,6 +75,16 @@ impl Probe {
     /// Whether the brokers' directories are known to be on one device.
     pub fn has_one_device(&self) -> bool {
         self.devices.len() == 1
+    }
+
+    /// The CPUs on which the brokers may run.
+    pub fn cpus(&self) -> BTreeSet<usize> {
+        let allowed = |process: &PathBuf| {
+            let id = Pid::from_raw(process.file_name()?.to_str()?.parse().ok()?)?;
+            sched_getaffinity(Some(id)).ok()
+        };
+        let sets = self.processes.iter().filter_map(allowed);
+        sets.flat_map(|set| (0..CpuSet::MAX_CPU).filter(move |cpu| set.is_set(*cpu))).collect()
     }
 
     /// Reads the counters. The positions of the fields are in proc(5), and in the kernel's

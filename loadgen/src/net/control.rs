@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use mio::{Registry, Token};
 use ringlog_client::{CallError, Cause, Identity, Security, open_stream, requests};
 use ringlog_wire::ErrorCode;
+use ringlog_wire::api::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsResponse};
 use ringlog_wire::api::init_producer_id::InitProducerIdResponse;
 use ringlog_wire::api::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
 use ringlog_wire::api::{self, Api, find_coordinator};
@@ -128,6 +129,22 @@ impl Control {
                 "ListOffsets of {topic}: asked for partition {partition}, the answer lacks it"
             ))),
         }
+    }
+
+    /// The effective settings of a topic or a broker, each with the settings that it overrides.
+    pub fn settings(
+        &mut self,
+        resource_type: i8,
+        name: &str,
+    ) -> Result<Vec<DescribeConfigsResourceResult>, Error> {
+        let mut request = requests::describe_configs(resource_type, &[name], None);
+        request.include_synonyms = true;
+        let mut answer: DescribeConfigsResponse =
+            self.call(&api::describe_configs::API, &request)?;
+        let result =
+            answer.results.pop().ok_or_else(|| Error::protocol("DescribeConfigs has no result"))?;
+        check(result.error_code, || format!("DescribeConfigs of {name} at {}", self.peer))?;
+        Ok(result.configs)
     }
 
     /// Sends a request in the highest version that both sides support, and returns the response.

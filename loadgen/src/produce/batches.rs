@@ -15,7 +15,6 @@ use ringlog_wire::batch::{
 };
 
 use super::keys::Sampler;
-use super::payload::Payload;
 use crate::error::Error;
 use crate::options::Options;
 use crate::verify::stamp::{self, STAMP_BYTES, Stamp};
@@ -129,8 +128,7 @@ impl Batches {
         let producing = &options.producing;
         let compression = options.producing.compression;
         let is_compressed = compression != Compression::None;
-        let default = if is_compressed { Payload::Json } else { Payload::Random(1.0) };
-        let payload = producing.payload.as_ref().unwrap_or(&default);
+        let payload = producing.payload();
         let mut values = payload.values(producing.message_bytes)?.map(|mut value| {
             value.resize(value.len().max(if options.verify { STAMP_BYTES } else { 0 }), b' ');
             value

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use ringlog_wire::api::{
     self, add_partitions_to_txn as add, api_versions, create_topics, delete_groups, delete_topics,
-    describe_log_dirs, end_txn, fetch, find_coordinator, init_producer_id, list_offsets, metadata,
-    offset_commit, produce,
+    describe_configs, describe_log_dirs, end_txn, fetch, find_coordinator, init_producer_id,
+    list_offsets, metadata, offset_commit, produce,
 };
 use ringlog_wire::batch::{self, Batch, Codecs, TransactionEnd};
 use ringlog_wire::header::{self, RequestHeader};
@@ -32,6 +32,8 @@ pub struct State {
     pub groups: BTreeSet<String>,
     pub transaction_version: i16,
     pub free_bytes: i64,
+    /// Whether the ISRs lack a replica.
+    pub is_out_of_sync: bool,
     /// How long each Produce request takes. Requests do not wait for each other.
     pub delay: Duration,
     /// When no Produce or Fetch is served, counted from the first Produce request.
@@ -214,6 +216,7 @@ fn answer(node: &Broker, api: &api::Api, version: i16, body: &[u8], out: &mut Ve
         delete_topics => delete,
         offset_commit => commit,
         delete_groups => delete_group,
+        describe_configs => settings,
         describe_log_dirs => directories,
     }
     *api != produce::API || produce::RequestView::parse(version, body).unwrap().acks() != 0
@@ -256,6 +259,17 @@ fn directories(
     describe_log_dirs::DescribeLogDirsResponse { results: vec![result], ..Default::default() }
 }
 
+/// The topic has one setting, which nothing changes.
+fn settings(_: &Broker, _: i16, _: describe_configs::DescribeConfigsRequest) -> impl Message {
+    let configs = vec![describe_configs::DescribeConfigsResourceResult {
+        name: "flush.ms".into(),
+        value: Some("7".into()),
+        ..Default::default()
+    }];
+    let result = describe_configs::DescribeConfigsResult { configs, ..Default::default() };
+    describe_configs::DescribeConfigsResponse { results: vec![result], ..Default::default() }
+}
+
 fn versions(node: &Broker, _: i16, _: api_versions::ApiVersionsRequest) -> impl Message {
     let level = node.state().transaction_version;
     api_versions::ApiVersionsResponse {
@@ -277,6 +291,7 @@ fn metadata(node: &Broker, _: i16, request: metadata::MetadataRequest) -> impl M
         leader_id: place.checked_rem(alive).map_or(-1, |id| id as i32),
         leader_epoch: (node.addresses.len() - alive) as i32,
         replica_nodes: vec![0],
+        isr_nodes: if state.is_out_of_sync { vec![] } else { vec![0] },
         ..Default::default()
     };
     let partitions = state.logs.len();

@@ -82,12 +82,21 @@ fn failover(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
 fn compare(place: &Place) -> Result<(), Failure> {
     let folder = TemporaryFolder::new(place.work(), "compare")?;
     for (options, is_good, expected) in [
-        ("--vary replication=push,fetch --output page", true, "broker CPU"),
+        ("--vary replication=push,fetch --output page", true, "| io-backend "),
         ("--vary replication=push,fetch --nodes 1", false, "needs more than one node"),
+        ("--vary default.replication.factor=1,3 --output page/b", true, "factor (1 → 3)"),
+        ("--vary num.io.threads=1,8", false, "num.io.threads has no effect"),
+        ("--vary topic-config=preallocate=true,preallocate=false", false, "has no effect"),
+        ("--vary memory=1G,1024M", false, "the same settings"),
+        (
+            "--vary log.roll.ms=1000,2000 --with topic-config=segment.ms=5000",
+            false,
+            "the same settings",
+        ),
         ("--vary shards=1,9999", false, "needs as many CPUs"),
         ("--vary sharts=1,2", false, "unexpected argument '--sharts'"),
     ] {
-        let line = format!("compare bulk --rounds 1 --rate 1k --duration 1 {options}");
+        let line = format!("compare bulk --rounds 1 --rate 1k --duration 1s {options}");
         let (was_good, text) =
             process::everything_of(loadgen(place, &line).current_dir(folder.path()))?;
         require(was_good == is_good && text.contains(expected), format!("{line}:\n{text}"))?;

@@ -1,0 +1,137 @@
+//! The reasons for which a difference between two rows does not mean what it seems to.
+
+use self::Kind::{Consuming, Cpu, Median, Rate, Tail};
+use super::results::{Round, Row};
+use crate::report::Report;
+
+/// Queues count as different if one is longer by this factor.
+const QUEUE_RATIO_MAX: f64 = 1.25;
+/// The kernel reports CPU time in steps of 10 ms, which are 5 % of this many seconds.
+const CPU_SECONDS_MIN: f64 = 0.2;
+
+/// The kinds of figures that get a verdict.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Kind {
+    Rate,
+    Median,
+    /// The high percentiles of the main latency.
+    Tail,
+    /// How long messages take to reach the consumers.
+    Consuming,
+    Cpu,
+}
+
+/// What the reader of a verdict has to know.
+#[derive(Default)]
+pub struct Caveats {
+    pub sentences: Vec<String>,
+    /// The figures that get no verdict.
+    pub withheld: Vec<Kind>,
+}
+
+impl Caveats {
+    /// The caveats for two rows of a case with this `rate`.
+    pub fn of(rate: u64, rows: [&Row; 2]) -> Caveats {
+        let mut caveats = Caveats::default();
+        caveats.check_runs(rate, rows);
+        caveats.check_settings(rate, rows);
+        caveats
+    }
+
+    fn add(&mut self, withheld: &[Kind], sentence: impl Into<String>) {
+        self.withheld.extend(withheld);
+        self.sentences.push(sentence.into());
+    }
+
+    fn check_runs(&mut self, rate: u64, mut rows: [&Row; 2]) {
+        for row @ Row { label, .. } in rows {
+            if share(row, |it| it.is_rate_missed) > 0.0 {
+                self.add(
+                    &[Median, Tail, Consuming, Cpu],
+                    format!("The rate was too high for {label}."),
+                );
+            }
+            if share(row, |it| it.are_consumers_behind) > 0.0 {
+                let why = format!("The consumers of {label} fell behind, which spared it work.");
+                self.add(&[Rate, Median, Tail, Cpu], why);
+            }
+        }
+        // A generator that holds back the winner makes a difference smaller, but not wrong.
+        rows.sort_by(|one, other| median(one, Round::rate).total_cmp(&median(other, Round::rate)));
+        let [slower, _] = rows;
+        if share(slower, |it| it.is_generator_saturated) > 0.5 {
+            let why = format!("The generator may have been the limit of {}.", slower.label);
+            self.add(&[Rate, Median, Tail, Consuming], why);
+        }
+        let p99 = |round: &Round| round.reports[0].work.latency.map_or(0.0, |it| it.p99_us);
+        rows.sort_by(|one, other| median(one, p99).total_cmp(&median(other, p99)));
+        let [_, later] = rows;
+        if share(later, Report::is_generator_late) > 0.5 {
+            let why = format!("The generator caused much of the p99 of {}.", later.label);
+            self.add(&[Tail, Consuming], why);
+        }
+        let [one, other] = rows.map(|row| median(row, |round| round.in_flight));
+        if rate == 0 && one.max(other) > QUEUE_RATIO_MAX * one.min(other) {
+            let why = "One side had more messages in flight, so compare latency at a --rate.";
+            self.add(&[Median, Tail, Consuming], why);
+        }
+        let is_idle =
+            |it: &Report| it.usage.broker_cpu_seconds.is_some_and(|it| it < CPU_SECONDS_MIN);
+        if rows.iter().all(|row| share(row, is_idle) > 0.5) {
+            self.add(&[Cpu], "The brokers used too little CPU time to measure.");
+        }
+    }
+
+    fn check_settings(&mut self, rate: u64, rows: [&Row; 2]) {
+        if rows.iter().any(|row| row.setting("producers").is_none()) {
+            return self.add(&[], "The settings of one side are unknown, so they may differ.");
+        }
+        let differs = |name| rows[0].setting(name) != rows[1].setting(name);
+        let is = |name, value| rows.map(|row| row.setting(name) == Some(value));
+        let only_one = |name, value| matches!(is(name, value), [true, false] | [false, true]);
+        let is_replicated = is("replication-factor", "1").contains(&false);
+        if only_one("producers", "0") {
+            self.add(&[Rate, Median, Tail, Cpu], "One side writes, and the other only reads.");
+        }
+        if differs("message-bytes") {
+            self.add(&[Rate, Cpu], "Figures for each message favour the smaller messages.");
+        }
+        let has_backlog = rows[0].setting("backlog").is_some_and(|bytes| bytes != "0");
+        if has_backlog && differs("compression") && is("repeat", "false").contains(&true) {
+            self.add(&[Consuming, Cpu], "A compressed backlog of the same size has more messages.");
+        }
+        if is("acks", "0").contains(&true) {
+            self.add(&[Median, Tail], "With acks=0, there is no acknowledgement to wait for.");
+        } else if differs("acks") && !is_replicated {
+            self.add(&[], "With one replica, acks=all has no follower to wait for.");
+        }
+        if rate == 0 && is_replicated && differs("acks") {
+            self.add(&[Cpu], "Without acks=all, followers may leave their work for after the run.");
+        }
+        if differs("transactional") {
+            self.add(&[], "An acknowledgement does not include the commit of its transaction.");
+        }
+        if rate > 0 && differs("batch-messages") {
+            self.add(&[Median, Tail, Consuming], "batch-messages omits the time to fill a batch.");
+        }
+        if rate == 0 && differs("linger-ms") {
+            self.add(&[], "At full load, batches fill without lingering, so give a --rate.");
+        }
+        if differs("keys") && rows[0].setting("batch-messages").is_some() {
+            self.add(&[], "Keys make batches smaller, but these had a fixed size. Give a --rate.");
+        }
+        if only_one("io", "buffered") {
+            self.add(&[Cpu], "The CPU time of io=buffered lacks the kernel's write-back.");
+        }
+    }
+}
+
+/// The share of a row's rounds in which any load machine has reported something.
+fn share(row: &Row, has_it: fn(&Report) -> bool) -> f64 {
+    let rounds = row.rounds.iter().filter(|round| round.reports.iter().any(has_it));
+    rounds.count() as f64 / row.rounds.len().max(1) as f64
+}
+
+fn median(row: &Row, figure: fn(&Round) -> f64) -> f64 {
+    row.spread(|round| Some(figure(round))).map_or(0.0, |spread| spread.median())
+}
