@@ -8,9 +8,23 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The number of nodes, from 1 to 9. Each is a broker and a controller, and its id is the pod's index.
-# Before you lower this number, move the data away with `ringlog cluster decommission`.
+# The number of brokers. A broker's id is its pod's index.
 replicas: 3
+
+controllers:
+  # The number of controllers, from 1 to 9. Default: 3, or all brokers if they are fewer and `separate` is false.
+  replicas: null
+  # With false, the first brokers are also the controllers. With true, the controllers have pods of their own,
+  # and the ids 1000, 1001 and so on. You cannot change this later.
+  separate: false
+  # These two apply only to separate controllers.
+  resources:
+    requests: {cpu: 1, memory: 1Gi}
+    limits: {cpu: 1, memory: 1Gi}
+  storage: {size: 10Gi, className: ""}
+
+# The ids of the nodes for which you have run `ringlog cluster decommission`. The chart removes no other node.
+decommissioned: []
 
 # Broker settings by Kafka's names, such as `num.partitions: 6`.
 settings: {}
@@ -33,8 +47,11 @@ resources:
   requests: {cpu: 2, memory: 4Gi}
   limits: {cpu: 2, memory: 4Gi}
 
-# Each node's volume. Kubernetes does not let you change these values later.
+# Each broker's volumes.
 storage:
+  # How many volumes a broker has. You can add some later, but not remove any.
+  disks: 1
+  # The size of each.
   size: 50Gi
   # Default: the cluster's default class.
   className: ""
@@ -55,7 +72,7 @@ sasl:
   # The user with the `nodePassword`, as whom the nodes log in to each other.
   nodeUser: ringlog-node
 
-# One Service for each node, for clients outside Kubernetes.
+# One Service for each broker, for clients outside Kubernetes.
 external:
   enabled: false
   # LoadBalancer or NodePort.
@@ -111,7 +128,7 @@ podSecurityContext:
   runAsGroup: 9092
   fsGroup: 9092
   fsGroupChangePolicy: OnRootMismatch
-  # The runtime's default profile forbids io_uring, so Ringlog uses epoll.
+  # If the runtime's default profile forbids io_uring, Ringlog uses epoll.
   seccompProfile:
     type: RuntimeDefault
 securityContext:
@@ -120,7 +137,7 @@ securityContext:
   capabilities:
     drop: [ALL]
 
-# Default: each node needs a machine of its own. With false, nodes may share one, and fail together.
+# Default: no two brokers share a machine, nor do two controllers. With false, they may, and then fail together.
 oneNodePerMachine: true
 nodeSelector: {}
 tolerations: []

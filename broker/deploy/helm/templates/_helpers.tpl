@@ -1,4 +1,4 @@
-{{/* The name of the StatefulSet and of the clients' Service. It leaves room for suffixes. */}}
+{{/* The name of the brokers' StatefulSet and of the clients' Service. It leaves room for suffixes. */}}
 {{- define "ringlog.name" -}}
 {{- ternary .Release.Name (printf "%s-ringlog" .Release.Name) (contains "ringlog" .Release.Name) | trunc 50 | trimSuffix "-" -}}
 {{- end }}
@@ -17,6 +17,54 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ include "ringlog.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- end }}
+
+{{/*
+The shape of the cluster, as YAML. `sets` has a StatefulSet for the brokers, and one for separate controllers.
+The voters are the first pods of one of them. A node's id is its set's `idPrefix` followed by its pod's index.
+Kubernetes cannot change a selector or the name of a claim, so these must stay as older charts have made them.
+*/}}
+{{- define "ringlog.layout" -}}
+{{- $controllers := required "The values of an older chart lack `controllers`. Use --reset-then-reuse-values in place of --reuse-values." .Values.controllers }}
+{{- $voters := $controllers.replicas }}
+{{- if kindIs "invalid" $voters }}
+{{- $voters = ternary 3 (min 3 .Values.replicas) $controllers.separate }}
+{{- else if or (lt (int $voters) 1) (gt (int $voters) 9) }}
+{{- fail "A quorum has 1 to 9 controllers. Set controllers.replicas to 3 or 5." }}
+{{- end }}
+voters:
+  count: {{ $voters }}
+  set: {{ ternary "controller" "broker" $controllers.separate }}
+sets:
+  broker:
+    name: {{ include "ringlog.name" . }}
+    replicas: {{ .Values.replicas }}
+    idPrefix: ""
+    selector:
+      {{- include "ringlog.selector" . | nindent 6 }}
+      {{- if $controllers.separate }}
+      app.kubernetes.io/component: broker
+      {{- end }}
+    resources: {{ toJson .Values.resources }}
+    storage: {{ toJson .Values.storage }}
+    disks:
+      - {name: data, mountPath: /var/lib/ringlog}
+      {{- range untilStep 2 (int (add1 .Values.storage.disks)) 1 }}
+      - {name: data{{ . }}, mountPath: /var/lib/ringlog{{ . }}}
+      {{- end }}
+  {{- if $controllers.separate }}
+  controller:
+    name: {{ include "ringlog.name" . }}-controller
+    replicas: {{ $voters }}
+    idPrefix: "100"
+    selector:
+      {{- include "ringlog.selector" . | nindent 6 }}
+      app.kubernetes.io/component: controller
+    resources: {{ toJson $controllers.resources }}
+    storage: {{ toJson $controllers.storage }}
+    disks:
+      - {name: data, mountPath: /var/lib/ringlog}
+  {{- end }}
 {{- end }}
 
 {{/* The security protocol of all listeners. */}}
@@ -40,6 +88,14 @@ listeners: INTERNAL://:9092{{ if .Values.external.enabled }},EXTERNAL://:9094{{ 
 listener.security.protocol.map: INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }},CONTROLLER:{{ $protocol }}
 inter.broker.listener.name: INTERNAL
 controller.listener.names: CONTROLLER
+{{- /* Ringlog takes these defaults from the number of voters, and only on nodes that have both roles. */}}
+{{- $factor := min 3 .Values.replicas }}
+{{- range list "default" "offsets.topic" "transaction.state.log" "share.coordinator.state.topic" }}
+{{ . }}.replication.factor: {{ $factor }}
+{{- end }}
+{{- range list "min.insync.replicas" "transaction.state.log.min.isr" "share.coordinator.state.topic.min.isr" }}
+{{ . }}: {{ ternary 2 1 (eq $factor 3) }}
+{{- end }}
 {{- if .Values.tls.secretName }}
 ssl.truststore.location: /etc/ringlog/tls/ca.crt
 {{- if .Values.tls.combinedKey }}

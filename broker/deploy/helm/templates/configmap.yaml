@@ -1,4 +1,5 @@
 {{- $name := include "ringlog.name" . }}
+{{- $layout := include "ringlog.layout" . | fromYaml }}
 {{- $external := .Values.external }}
 {{- $settings := mergeOverwrite (include "ringlog.settings" . | fromYaml) .Values.settings }}
 {{- if .Values.sasl.secretName }}
@@ -7,8 +8,9 @@
 {{- $_ := set $settings "super.users" (compact $users | join ";") }}
 {{- end }}
 {{- $voters := list }}
-{{- range until (int .Values.replicas) }}
-{{- $voters = append $voters (printf "%d@%s-%d.%s:9093" . $name . (include "ringlog.domain" $)) }}
+{{- $voting := get $layout.sets $layout.voters.set }}
+{{- range until (int $layout.voters.count) }}
+{{- $voters = append $voters (printf "%s%d@%s-%d.%s:9093" $voting.idPrefix . $voting.name . (include "ringlog.domain" $)) }}
 {{- end -}}
 apiVersion: v1
 kind: ConfigMap
@@ -17,7 +19,7 @@ metadata:
   labels: {{- include "ringlog.labels" . | nindent 4 }}
 data:
   ringlog.toml: |
-    # The data lies in a subdirectory, because the root of a volume may have lost+found in it.
+    # RINGLOG_DATA_DIR overrides this. A pod of chart 0.2.0 needs it if it restarts during the upgrade.
     data-dir = "/var/lib/ringlog/data"
     voters = {{ join "," $voters | quote }}
     controller-listen = ":9093"
@@ -26,6 +28,14 @@ data:
     {{- range $key, $value := $settings }}
     {{ quote $key }} = {{ toJson $value }}
     {{- end }}
+  # All pods of a StatefulSet have the same variables, so each node looks its own values up in these files.
+  roles.properties: |
+    {{- range $role, $set := $layout.sets }}
+    {{- range until (int $set.replicas) }}
+    {{- $hasBoth := and (eq $layout.voters.set "broker") (lt . (int $layout.voters.count)) }}
+    roles.{{ $set.idPrefix }}{{ . }}={{ ternary "broker,controller" $role $hasBoth }}
+    {{- end }}
+    {{- end }}
   {{- with .Values.racks.names }}
   racks.properties: |
     {{- range $index, $rack := . }}
@@ -33,7 +43,6 @@ data:
     {{- end }}
   {{- end }}
   {{- if $external.enabled }}
-  # All pods have the same variables, so each node looks its own address up here.
   external.properties: |
     {{- range until (int .Values.replicas) }}
     {{- if $external.hosts }}

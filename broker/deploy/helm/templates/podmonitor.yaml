@@ -7,6 +7,8 @@ metadata:
 spec:
   selector:
     matchLabels: {{- include "ringlog.selector" . | nindent 6 }}
+  # The alert rules know Ringlog's pods and their cluster by these labels.
+  podTargetLabels: [app.kubernetes.io/name, app.kubernetes.io/instance]
   podMetricsEndpoints:
     - port: http
       scheme: {{ include "ringlog.scheme" . }}

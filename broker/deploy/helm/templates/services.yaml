@@ -1,3 +1,4 @@
+{{- $layout := include "ringlog.layout" . | fromYaml }}
 {{- $name := include "ringlog.name" . -}}
 # Gives each node its host name.
 apiVersion: v1
@@ -23,7 +24,7 @@ metadata:
 spec:
   # A login to the console is valid only on the node that has taken it.
   sessionAffinity: ClientIP
-  selector: {{- include "ringlog.selector" . | nindent 4 }}
+  selector: {{- toYaml $layout.sets.broker.selector | nindent 4 }}
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}
     - {name: http, port: 9644, targetPort: http}

@@ -1,4 +1,5 @@
 {{- $name := include "ringlog.name" . }}
+{{- $layout := include "ringlog.layout" . | fromYaml }}
 {{- $scheme := include "ringlog.scheme" . }}
 {{- $host := printf "$(POD_NAME).%s" (include "ringlog.domain" .) }}
 {{- $advertised := printf "INTERNAL://%s:9092" $host }}
@@ -6,28 +7,34 @@
 {{- $lookUp := "${file:/etc/ringlog/chart/external.properties:%s.$(RINGLOG_NODE_ID)}" }}
 {{- $outside := ternary "$(MACHINE_IP)" (printf $lookUp "host") (empty .Values.external.hosts) }}
 {{- $advertised = printf "%s,EXTERNAL://%s:%s" $advertised $outside (printf $lookUp "port") }}
-{{- end -}}
+{{- end }}
+{{- /* The roles follow from the voters. They are left out, so that a new broker restarts no other node. */}}
+{{- $config := omit (include (print .Template.BasePath "/configmap.yaml") . | fromYaml).data "roles.properties" }}
+{{- range $role, $set := $layout.sets }}
+{{- $isBroker := eq $role "broker" }}
+{{- with $ }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  name: {{ $set.name }}
   labels: {{- include "ringlog.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-nodes
-  replicas: {{ .Values.replicas }}
-  # No node of a new cluster becomes ready until all of them run. Updates still go one pod at a time.
+  replicas: {{ $set.replicas }}
+  # No node of a new cluster becomes ready until all controllers run. Updates still go one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
     type: {{ .Values.updateStrategy }}
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
-    matchLabels: {{- include "ringlog.selector" . | nindent 6 }}
+    matchLabels: {{- toYaml $set.selector | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge (include "ringlog.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      labels: {{- merge (dict) $set.selector .Values.podLabels | toYaml | nindent 8 }}
       annotations:
         # A node reads its configuration only at its start, so a change must restart the pods.
-        checksum/config: {{ (include (print .Template.BasePath "/configmap.yaml") . | fromYaml).data | toJson | sha256sum }}
+        checksum/config: {{ toJson $config | sha256sum }}
         {{- if .Values.metrics.annotations }}
         prometheus.io/scrape: "true"
         prometheus.io/port: "9644"
@@ -56,7 +63,7 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {{- include "ringlog.selector" . | nindent 18 }}
+                matchLabels: {{- toYaml $set.selector | nindent 18 }}
       {{- end }}
       containers:
         - name: ringlog
@@ -67,10 +74,18 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: MACHINE_IP
               valueFrom: {fieldRef: {fieldPath: status.hostIP}}
-            - name: RINGLOG_NODE_ID
+            - name: POD_INDEX
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+            - name: RINGLOG_NODE_ID
+              value: {{ $set.idPrefix }}$(POD_INDEX)
+            - name: KAFKA_PROCESS_ROLES
+              value: ${file:/etc/ringlog/chart/roles.properties:roles.$(RINGLOG_NODE_ID)}
+            # The data lies in subdirectories, because the root of a volume may have lost+found in it.
+            - name: RINGLOG_DATA_DIR
+              value: {{ range $index, $disk := $set.disks }}{{ if $index }},{{ end }}{{ $disk.mountPath }}/data{{ end }}
             - name: RINGLOG_CONFIG
               value: /etc/ringlog/chart/ringlog.toml
+            {{- if $isBroker }}
             - name: KAFKA_ADVERTISED_LISTENERS
               value: {{ quote $advertised }}
             {{- if .Values.racks.podLabel }}
@@ -80,24 +95,27 @@ spec:
             - name: KAFKA_BROKER_RACK
               value: ${file:/etc/ringlog/chart/racks.properties:rack.$(RINGLOG_NODE_ID)}
             {{- end }}
+            # YAML reads a bare `off` as false.
+            - name: RINGLOG_CONSOLE
+              value: {{ .Values.console | default "off" | quote }}
+            {{- end }}
             {{- if .Values.tls.secretName }}
             - name: RINGLOG_HTTP_LISTEN
               value: https://0.0.0.0:9644
             {{- end }}
-            # YAML reads a bare `off` as false.
-            - name: RINGLOG_CONSOLE
-              value: {{ .Values.console | default "off" | quote }}
             {{- if .Values.sasl.secretName }}
+            {{- if eq $role $layout.voters.set }}
             - name: RINGLOG_ADD_USER
               value: {{ quote .Values.sasl.user }}
             - name: RINGLOG_ADD_USER_PASSWORD
               valueFrom: {secretKeyRef: {name: {{ quote .Values.sasl.secretName }}, key: password}}
+            {{- end }}
             - name: NODE_PASSWORD
               valueFrom: {secretKeyRef: {name: {{ quote .Values.sasl.secretName }}, key: nodePassword}}
             {{- end }}
             # These are for the commands that you run with `kubectl exec`.
             - name: RINGLOG_BOOTSTRAP_SERVER
-              value: {{ $host }}:9092
+              value: {{ ternary $host (printf "%s-0.%s" $name (include "ringlog.domain" .)) $isBroker }}:9092
             {{- if or .Values.sasl.secretName .Values.tls.secretName }}
             - name: RINGLOG_COMMAND_CONFIG
               value: /etc/ringlog/{{ if .Values.sasl.secretName }}sasl{{ else }}chart{{ end }}/client.properties
@@ -106,9 +124,11 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
+            {{- if $isBroker }}
             - {name: kafka, containerPort: 9092}
+            {{- end }}
             - {name: controller, containerPort: 9093}
-            {{- if .Values.external.enabled }}
+            {{- if and $isBroker .Values.external.enabled }}
             - {name: external, containerPort: 9094}
             {{- end }}
             - {name: http, containerPort: 9644}
@@ -129,11 +149,11 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 12
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{- toYaml $set.resources | nindent 12 }}
           securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
-            - {name: data, mountPath: /var/lib/ringlog}
+            {{- toYaml $set.disks | nindent 12 }}
             - {name: chart, mountPath: /etc/ringlog/chart, readOnly: true}
             {{- range $kind := list "tls" "sasl" }}
             {{- if (index $.Values $kind).secretName }}
@@ -157,13 +177,17 @@ spec:
         {{- end }}
         {{- end }}
   volumeClaimTemplates:
+    {{- range $set.disks }}
     - metadata:
-        name: data
+        name: {{ .name }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
+        {{- with $set.storage.className }}
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.storage.size }}
+            storage: {{ $set.storage.size }}
+    {{- end }}
+{{- end }}
+{{- end }}
