@@ -25,9 +25,9 @@ jobs:
         part: ${{ fromJSON(needs.parts.outputs.names) }}
     steps:
       - uses: actions/checkout@v4
-        # The part `upgrade` also builds the previous commit.
+        # The parts `upgrade` and `containers` also build older commits.
         with:
-          fetch-depth: 2
+          fetch-depth: 0
       - run: sudo --preserve-env env "PATH=$PATH" .ci/nightly "$PART"
         env:
           PART: ${{ matrix.part }}

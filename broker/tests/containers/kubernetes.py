@@ -1,215 +1,227 @@
-"""A real Kubernetes API server and controller manager, with a stand-in for the machines.
+"""A real Kubernetes of one machine, in the sandbox of the private engine.
 
-Kubernetes validates the objects, makes the pods of a StatefulSet, rolls them, and lists the
-endpoints of Services. `Kubernetes.sync` does the work of the scheduler, the kubelet, the DNS server
-and the proxy.
+Its DNS server caches every answer for 30 seconds. Its volumes are folders that are made in advance.
 """
 
-import base64
+import contextlib
 import json
 import os
-import re
-import ssl
+import secrets
+import shutil
+import signal
 import subprocess
-import urllib.error
-import urllib.request
+import threading
 
-from engine import HOST_ADDRESS, Container, PublishedPort, http_status, require, run, wait_until
+from checks import Client, attempt, require, run, wait_until
+from engine import BASE_IMAGE, HOST_ADDRESS, SHARED
 
-SERVER = "https://127.0.0.1:6443"
-TOKEN = "trial"
-MACHINE = "machine"
-CONTROLLERS = "statefulset,endpointslice,disruption,serviceaccount"
-UNITS = {"m": 0.001, "": 1, "Mi": 1 << 20, "Gi": 1 << 30}
+TOOLS = SHARED / "kubernetes-1.34"
+# Debian's Prometheus cannot discover pods.
+PACKAGES = ["etcd", "coredns", "kubernetes-helm=4", "kubernetes-client=1.34", "kubernetes-server=1.34",
+            "kubernetes-node=1.34", "prometheus"]
+POD_NETWORK = "10.95.0.0/24"
+# No volume is used twice, so this must be enough for all cases together.
+VOLUMES = 80
+
+CONTAINERD = f"""
+version = 2
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "{BASE_IMAGE}"
+restrict_oom_score_adj = true
+cni = {{ bin_dir = "/usr/lib/cni", conf_dir = "." }}
+"""
+NETWORK = {"cniVersion": "1.0.0", "name": "pods", "plugins": [
+    {"type": "bridge", "bridge": "cni0", "isDefaultGateway": True, "hairpinMode": True,
+     "ipam": {"type": "host-local", "subnet": POD_NETWORK}}]}
+KUBELET = {
+    "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
+    "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
+    "authorization": {"mode": "AlwaysAllow"},
+    "clusterDNS": [HOST_ADDRESS], "clusterDomain": "cluster.local",
+    "failSwapOn": False, "oomScoreAdj": 0,
+    "imageGCHighThresholdPercent": 100, "evictionHard": {"nodefs.available": "1Gi"},
+}
+COREFILE = f"""
+.:53 {{
+    bind {HOST_ADDRESS}
+    kubernetes cluster.local in-addr.arpa {{
+        kubeconfig config trial
+        ttl 30
+    }}
+    cache 30
+}}
+"""
 
 
-def call(method, path, body=None):
-    kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-    request = urllib.request.Request(
-        SERVER + path, body and json.dumps(body).encode(), method=method,
-        headers={"Authorization": f"Bearer {TOKEN}", "Content-Type": kind})
-    with urllib.request.urlopen(request, timeout=60, context=ssl._create_unverified_context()) as answer:
-        return json.load(answer)
+def install():
+    if not (TOOLS / "bin/kubelet").exists():
+        run(shutil.which("micromamba") or "conda", "create", "--yes", "--prefix", TOOLS,
+            "--override-channels", "--channel", "conda-forge", *PACKAGES, timeout=None)
 
 
-def quantity(text):
-    number, unit = re.fullmatch(r"(\d+)(\D*)", text).groups()
-    return int(number) * UNITS[unit]
+@contextlib.contextmanager
+def background(log, *command):
+    """Runs a command during the block, and then ends it and its children."""
+    with open(log, "w") as output:
+        process = subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True)
+    try:
+        yield
+    finally:
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+def create(*objects):
+    items = [{"apiVersion": "v1"} | it for it in objects]
+    run("kubectl", "create", "-f", "-", input=json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
 
 
 class Kubernetes:
-    def __init__(self, engine):
-        self.engine, self.namespace = engine, None
-        # Containers by the uid of their pod, and published ports by the name of their Service.
-        self.containers, self.published, self.endpoints = {}, {}, {}
-        # The most pods that were not ready at the same time.
-        self.most_unready = 0
-        folder = engine.work / "kubernetes"
-        folder.mkdir()
-        (folder / "tokens.csv").write_text(f"{TOKEN},admin,admin,system:masters\n")
-        run("openssl", "genrsa", "-out", folder / "key.pem", "2048")
-        os.environ["KUBECONFIG"] = str(folder / "config")
-        for line in (f"set-cluster trial --server {SERVER} --insecure-skip-tls-verify",
-                     f"set-credentials admin --token {TOKEN}",
+    """The ExitStack `cleanup` undoes what the methods do."""
+
+    def __init__(self, engine, cleanup):
+        self.engine = engine
+        self.cleanup = cleanup
+        self.folder = engine.work / "kubernetes"
+        os.environ["KUBECONFIG"] = str(self.folder / "config")
+        os.environ["PATH"] += f":{TOOLS}/bin"
+
+    def start(self):
+        self.folder.mkdir()
+        self.start_control_plane()
+        self.start_machine()
+        create(*(self.volume(f"volume-{number}") for number in range(VOLUMES)))
+        wait_until("the machine is ready", lambda: " Ready " in run("kubectl", "get", "nodes"))
+
+    def spawn(self, line):
+        command = line.split()
+        log = self.folder / f"{command[0]}.log"
+        self.cleanup.enter_context(background(log, *self.engine.prefix, "env", "--chdir", self.folder, *command))
+
+    def start_control_plane(self):
+        token = secrets.token_hex()
+        (self.folder / "tokens.csv").write_text(f"{token},admin,admin,system:masters\n")
+        run("openssl", "genrsa", "-out", self.folder / "key.pem", "2048")
+        for line in (f"set-cluster trial --server https://{HOST_ADDRESS}:6443 --insecure-skip-tls-verify",
+                     f"set-credentials admin --token {token}",
                      "set-context trial --cluster trial --user admin", "use-context trial"):
             run("kubectl", "config", *line.split())
+        self.spawn("etcd --unsafe-no-fsync")
+        self.spawn(f"kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address {HOST_ADDRESS} "
+                   "--cert-dir . --token-auth-file tokens.csv --service-cluster-ip-range 10.94.0.0/24 "
+                   "--service-account-issuer trial --service-account-key-file key.pem "
+                   "--service-account-signing-key-file key.pem")
+        wait_until("the API server is ready", lambda: attempt("kubectl", "get", "--raw", "/readyz").returncode == 0)
+        for program in "kube-controller-manager", "kube-scheduler":
+            self.spawn(f"{program} --kubeconfig config --leader-elect=false --secure-port 0")
 
-        def spawn(line):
-            with open(folder / f"{line.split()[0]}.log", "w") as log:
-                return subprocess.Popen(line.split(), cwd=folder, stdout=log, stderr=log)
+    def start_machine(self):
+        (self.folder / "containerd.toml").write_text(CONTAINERD)
+        (self.folder / "pods.conflist").write_text(json.dumps(NETWORK))
+        (self.folder / "kubelet.yaml").write_text(json.dumps(KUBELET | {"podLogsDir": f"{self.folder}/pods"}))
+        (self.folder / "Corefile").write_text(COREFILE)
+        # Docker lets the machine forward only the packets of its own containers.
+        run(*self.engine.prefix, "iptables", "--policy", "FORWARD", "ACCEPT")
+        self.spawn("containerd --config containerd.toml")
+        wait_until("containerd runs", lambda: attempt(*self.engine.prefix, "ctr", "version").returncode == 0)
+        self.load_image(BASE_IMAGE)
+        self.load_image(self.engine.image)
+        self.spawn(f"kubelet --kubeconfig config --config kubelet.yaml --node-ip {HOST_ADDRESS}")
+        self.spawn("kube-proxy --kubeconfig config --conntrack-max-per-core 0 --oom-score-adj 0 "
+                   f"--cluster-cidr {POD_NETWORK}")
+        self.spawn("coredns")
 
-        self.servers = [spawn("etcd"), spawn(
-            f"kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address {HOST_ADDRESS} "
-            "--cert-dir . --token-auth-file tokens.csv --service-cluster-ip-range 10.94.0.0/24 "
-            "--service-account-issuer trial --service-account-key-file key.pem "
-            "--service-account-signing-key-file key.pem")]
-        wait_until("the API server answers", self.add_machine)
-        self.servers.append(spawn(f"kube-controller-manager --kubeconfig config --controllers {CONTROLLERS} "
-                                  "--leader-elect=false --secure-port 0"))
+    def load_image(self, name):
+        run(*self.engine.prefix, "sh", "-c", 'docker save "$0" | ctr -n k8s.io images import -', name)
 
-    @staticmethod
-    def add_machine():
-        try:
-            return call("POST", "/api/v1/nodes", {"metadata": {"name": MACHINE}})
-        except OSError:
-            return None
+    def volume(self, name):
+        folder = self.folder / "volumes" / name
+        (folder / "lost+found").mkdir(0o700, parents=True)
+        any_machine = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
+        return {"kind": "PersistentVolume", "metadata": {"name": name}, "spec": {
+            "capacity": {"storage": "50Gi"}, "accessModes": ["ReadWriteOnce"], "local": {"path": str(folder)},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [any_machine]}}}}
 
-    def use_namespace(self, name):
-        """Makes a namespace that admits only pods of the Pod Security Standard `restricted`."""
+
+class Namespace:
+    """Admits only pods of the Pod Security Standard `restricted`, and keeps their logs in `folder`."""
+
+    def __init__(self, kubernetes, name):
+        self.kubernetes = kubernetes
+        self.name = name
+        self.domain = f"{name}.svc.cluster.local"
+        self.folder = kubernetes.engine.work / name
+        # Runs a program of this machine with the DNS settings of a pod.
+        self.as_pod = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/resolv.conf && exec "$@"',
+                       self.folder / "resolv.conf"]
+        self.closed = threading.Event()
+
+    def __enter__(self):
+        self.folder.mkdir()
+        (self.folder / "resolv.conf").write_text(
+            f"nameserver {HOST_ADDRESS}\nsearch {self.domain} svc.cluster.local cluster.local\noptions ndots:5\n")
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-        call("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
-        self.namespace = name
+        create({"kind": "Namespace", "metadata": {"name": self.name, "labels": labels}})
+        threading.Thread(target=self.keep_logs).start()
+        return self
 
-    def api(self, method, path, body=None, group="api/v1"):
-        return call(method, f"/{group}/namespaces/{self.namespace}/{path}", body)
+    def __exit__(self, failure, *_):
+        self.closed.set()
+        if failure:
+            print(self.try_kubectl("get", "pods", "--output=wide").stdout)
+            print(self.try_kubectl("logs", "--selector=app.kubernetes.io/name", "--prefix").stdout)
+        self.kubectl("delete", "statefulsets,services", "--all")
+        self.kubectl("delete", "pods", "--all", "--now")
 
-    def container(self, pod):
-        return next(it for it in self.containers.values() if it.name == pod)
+    def keep_logs(self):
+        """The kubelet deletes a log together with its pod, so this gives each one a second name."""
+        while not self.closed.wait(1):
+            with contextlib.suppress(FileNotFoundError):
+                for log in self.kubernetes.folder.glob(f"pods/{self.name}_*/*/*.log"):
+                    kept = self.folder / f"{log.parents[1].name}_{log.name}"
+                    if not kept.exists():
+                        kept.hardlink_to(log)
 
-    def sync(self):
-        unready = 0
-        for pod in self.api("GET", "pods")["items"]:
-            unready += not self.sync_pod(pod)
-        self.most_unready = max(self.most_unready, unready)
-        self.sync_services()
+    def kubectl(self, *arguments, **options):
+        return run("kubectl", "--namespace", self.name, *arguments, **options)
 
-    def sync_pod(self, pod):
-        """Takes the pod one step further, and returns whether it is ready."""
-        metadata, (specification,) = pod["metadata"], pod["spec"]["containers"]
-        uid, path = metadata["uid"], f"pods/{metadata['name']}"
-        if "deletionTimestamp" in metadata:
-            if uid in self.containers:
-                self.containers.pop(uid).stop()
-            self.api("DELETE", path, {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}})
-            return False
-        if uid not in self.containers:
-            self.api("POST", f"{path}/binding", {"metadata": {"name": metadata["name"]},
-                                                 "target": {"name": MACHINE}})
-            self.containers[uid] = self.start(pod, specification)
-        container = self.containers[uid]
-        container.pid()
-        ports = {it["name"]: it["containerPort"] for it in specification["ports"]}
-        probes = [specification[f"{it}Probe"]["httpGet"] for it in ("startup", "readiness", "liveness")]
-        is_ready = all(http_status(f"{it['scheme']}://{container.address}:{ports[it['port']]}{it['path']}") == 200
-                       for it in probes)
-        if [it["status"] for it in pod["status"].get("conditions", []) if it["type"] == "Ready"] != [str(is_ready)]:
-            condition = {"type": "Ready", "status": str(is_ready),
-                         "lastTransitionTime": run("date", "-u", "+%FT%TZ").strip()}
-            self.api("PATCH", f"{path}/status", {"status": {
-                "phase": "Running", "podIP": container.address, "podIPs": [{"ip": container.address}],
-                "conditions": [condition]}})
-        return is_ready
+    def try_kubectl(self, *arguments, **options):
+        return attempt("kubectl", "--namespace", self.name, *arguments, **options)
 
-    def start(self, pod, specification):
-        require("command" not in specification, "the suite runs only the image's entry point")
-        security, limits = pod["spec"]["securityContext"], specification["resources"]["limits"]
-        volumes = {it["name"]: it for it in pod["spec"]["volumes"]}
-        mounts = [(str(self.volume(pod, volumes[it["name"]], security["fsGroup"])), it["mountPath"],
-                   "ro" if it.get("readOnly") else "rw") for it in specification["volumeMounts"]]
-        return Container(
-            self.engine, pod["spec"]["hostname"], arguments=specification.get("args", []),
-            environment=self.environment(pod["metadata"], specification["env"]), mounts=mounts,
-            user=[security["runAsUser"], security["runAsGroup"]], groups=[security["fsGroup"]],
-            cpus=quantity(limits["cpu"]), memory_bytes=quantity(limits["memory"]))
+    def get(self, what):
+        return json.loads(self.kubectl("get", what, "--output=json"))
 
-    def secret(self, name):
-        data = self.api("GET", f"secrets/{name}")["data"]
-        return {key: base64.b64decode(value).decode() for key, value in data.items()}
+    def add_secret(self, name, files):
+        create({"kind": "Secret", "metadata": {"name": name, "namespace": self.name}, "stringData": files})
 
-    def environment(self, metadata, entries):
-        fields = {"metadata.name": metadata["name"], "status.hostIP": HOST_ADDRESS}
-        fields |= {f"metadata.labels['{key}']": value for key, value in metadata["labels"].items()}
-        values = {}
-        for entry in entries:
-            match entry:
-                case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
-                    value = fields[path]
-                case {"valueFrom": {"secretKeyRef": {"name": name, "key": key}}}:
-                    value = self.secret(name)[key]
-                case _:
-                    value = re.sub(r"\$\((\w+)\)", lambda it: values.get(it[1], it[0]), entry["value"])
-            values[entry["name"]] = value
-        return values
+    def pod(self, name):
+        return Pod(self, name)
 
-    def volume(self, pod, volume, group):
-        """As in Kubernetes, a volume belongs to root and to the pod's fsGroup."""
-        if claim := volume.get("persistentVolumeClaim"):
-            folder = self.engine.work / f"claim-{self.namespace}-{claim['claimName']}"
-            (folder / "lost+found").mkdir(0o700, parents=True, exist_ok=True)
-            os.chown(folder, 0, group)
-            folder.chmod(0o2775)
-            return folder
-        source = volume.get("secret") or volume["configMap"]
-        files = (self.secret(source["secretName"]) if "secret" in volume
-                 else self.api("GET", f"configmaps/{source['name']}")["data"])
-        # The visible files are links into a hidden directory.
-        folder = self.engine.work / f"volume-{pod['metadata']['uid']}-{volume['name']}"
-        (folder / "..data").mkdir(parents=True)
-        for name, text in files.items():
-            file = folder / "..data" / name
-            file.write_text(text)
-            os.chown(file, 0, group)
-            file.chmod(source["defaultMode"])
-            (folder / name).symlink_to(f"..data/{name}")
-        return folder
+    def pod_uids(self):
+        return {it["metadata"]["uid"] for it in self.get("pods")["items"]}
 
-    def sync_services(self):
-        names, endpoints = [], {}
-        for item in self.api("GET", "endpointslices", group="apis/discovery.k8s.io/v1")["items"]:
-            service = item["metadata"]["labels"]["kubernetes.io/service-name"]
-            domain = f"{service}.{self.namespace}.svc.cluster.local"
-            for endpoint in item["endpoints"] or []:
-                if endpoint["conditions"]["ready"]:
-                    address = endpoint["addresses"][0]
-                    names.append((domain, address))
-                    names += [(f"{endpoint['hostname']}.{domain}", address)] if "hostname" in endpoint else []
-                    endpoints[service] = address, item["ports"][0]["port"]
-        self.endpoints = endpoints
-        self.engine.network.set_names(names)
-        for service in self.api("GET", "services")["items"]:
-            name, port = service["metadata"]["name"], service["spec"]["ports"][0]
-            if service["spec"]["type"] == "ClusterIP" or name in self.published:
-                continue
-            # As with many clouds, an annotation chooses the address of a load balancer.
-            outer = ((HOST_ADDRESS, port["nodePort"]) if service["spec"]["type"] == "NodePort"
-                     else (service["metadata"]["annotations"]["address"], port["port"]))
-            self.published[name] = PublishedPort(*outer, lambda name=name: self.endpoints[name])
+    def client(self, service, settings=()):
+        return Client(f"{service}.{self.domain}:9092", self.as_pod, settings)
 
-    def evict(self, pod):
+
+class Pod:
+    def __init__(self, namespace, name):
+        self.namespace = namespace
+        self.name = name
+
+    def inspect(self):
+        return self.namespace.get(f"pod/{self.name}")
+
+    def address(self):
+        return self.inspect()["status"]["podIP"]
+
+    def execute(self, *command):
+        return self.namespace.try_kubectl("exec", self.name, "--", *command)
+
+    def evict(self):
         """Asks for an eviction, as `kubectl drain` does. Returns whether the budget allows it."""
-        body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
-        try:
-            return bool(self.api("POST", f"pods/{pod}/eviction", body))
-        except urllib.error.HTTPError as error:
-            require(error.code == 429, error.read())
-            return False
-
-    def stop_pods(self):
-        while self.containers:
-            self.containers.popitem()[1].stop()
-        while self.published:
-            self.published.popitem()[1].close()
-
-    def close(self):
-        for server in self.servers:
-            server.kill()
+        path = f"/api/v1/namespaces/{self.namespace.name}/pods/{self.name}/eviction"
+        body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": self.name}}
+        done = attempt("kubectl", "create", "--raw", path, "-f", "-", input=json.dumps(body))
+        require(done.returncode == 0 or "disruption budget" in done.stderr, done.stderr)
+        return done.returncode == 0
