@@ -132,7 +132,11 @@ fn cell(case: &Case, row: &Row, figure: &Figure) -> Cell {
     let caveats = Caveats::of(case.rate, [&case.rows[0], row]);
     // The rounds that lack a figure are its worst, such as those that never caught up.
     let lacks_rounds = own.rounds() < row.rounds.len() || base.rounds() < case.rows[0].rounds.len();
+    let rounds = case.rows[0].rounds.iter().chain(&row.rounds);
+    let is_rate_missed = rounds.flat_map(|it| &it.reports).any(|it| it.is_rate_missed);
     let verdict = match own.differs_from(&base) {
+        // Only a broker that was behind at the end of the warm-up can exceed a fixed rate.
+        _ if kind == Kind::Rate && case.rate > 0 && !is_rate_missed => Verdict::Unjudged,
         _ if lacks_rounds || caveats.withheld.contains(&kind) => Verdict::Withheld,
         None => Verdict::Unjudged,
         Some(false) if own.is_apart_from(&base) => Verdict::Uncertain,
@@ -473,8 +477,9 @@ mod tests {
         for _ in 0..ROUNDS_MIN {
             let mut changed = log(speed);
             change(&mut changed.report);
-            results.row("w", 0, "a").add(Round::merge(&[log(1.0)]));
-            results.row("w", 0, "b").add(Round::merge(&[changed]));
+            let rate = changed.report.rate;
+            results.row("w", rate, "a").add(Round::merge(&[log(1.0)]));
+            results.row("w", rate, "b").add(Round::merge(&[changed]));
         }
         let text = conclusions(&results).concat();
         assert!(text.contains(expected), "{expected:?} is missing in: {text}");
@@ -489,6 +494,7 @@ mod tests {
     #[test]
     fn a_figure_that_flatters_one_side_gets_no_verdict() {
         check(0.5, |it| it.is_rate_missed = true, "b is worse in rate (× 0.50). There is no");
+        check(2.0, |it| it.rate = 1000, "b is better in p50");
         check(2.0, |it| it.are_consumers_behind = true, "b cannot be called better or worse");
         check(0.5, |it| it.is_generator_saturated = true, "b is worse in broker CPU");
         check(2.0, |it| it.is_generator_saturated = true, "b is better in rate (× 2.00), p50");
