@@ -2,6 +2,7 @@
 //! and the disk will do to performance, and how to mend it. The findings come from `serve` and from
 //! `shard`; this file prints them. It also tests the bucket of tiered storage.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -102,11 +103,27 @@ pub fn with_remedy(error: &anyhow::Error, data_dir: &Path) -> String {
     if !error.starts_with("--data-dir") || !error.contains("(os error ") {
         return error;
     }
+    if error.contains("Permission denied") {
+        return format!("{error}; {}", ownership_remedy(data_dir));
+    }
+    if error.contains("Read-only file system") {
+        return format!("{error}; mount a writable volume or disk there");
+    }
     match probe::directory(data_dir).iter().find(|finding| finding.level == Level::Fatal) {
         Some(finding) => format!("{error}; expected {}: {}", finding.expected, finding.remedy),
-        None if error.contains("Permission denied") => {
-            format!("{error}; give all files in it to the user that runs ringlog (chown -R)")
-        }
         None => error,
+    }
+}
+
+/// Names the users by their numbers, because in a container nobody knows them otherwise.
+fn ownership_remedy(data_dir: &Path) -> String {
+    let user = rustix::process::geteuid().as_raw();
+    let chown = format!("give it to the user that runs ringlog, with all files (chown -R {user})");
+    let nearest = data_dir.join("meta.properties").ancestors().find_map(|it| it.metadata().ok());
+    match nearest.map(|it| it.uid()) {
+        Some(owner) if owner != user && owner != 0 => {
+            format!("{chown}, or run ringlog as its owner (in a compose file, user: \"{owner}\")")
+        }
+        _ => chown,
     }
 }

@@ -169,19 +169,11 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The bytes of `--memory`. The cache will fill this memory, so a value above the machine's
-    /// memory is refused.
+    /// The bytes of `--memory`.
     fn memory(&self, flag: Option<&str>) -> Result<u64, InvalidValue> {
         let default = (self.memory_bytes / 4).max(MEMORY_PER_SHARD_MIN);
         let bytes = flag.map_or(Ok(default), parse_bytes)?;
-        if bytes > self.memory_bytes {
-            let least = format!("the minimum of {} MiB", default >> 20);
-            return Err(invalid!(
-                "{} is more than the {} MiB of this machine or control group",
-                flag.unwrap_or(&least),
-                self.memory_bytes >> 20
-            ));
-        }
+        memory::check_machine(bytes, self.memory_bytes)?;
         Ok(bytes)
     }
 
@@ -748,7 +740,9 @@ mod tests {
         assert!(small.warnings[0].contains("2 of its 8 cores"), "{:?}", small.warnings);
         let tiny = on(64, Flags::default()).unwrap();
         assert_eq!((tiny.shards, tiny.memory_per_shard), (1, 32 << 20));
+        assert!(on(63, Flags::default()).unwrap_err().to_string().ends_with("at least 64 MiB"));
         let given = Flags { memory: Some("200M".into()), ..Flags::default() };
+        assert!(on(200, given.clone()).unwrap_err().to_string().ends_with("--memory 168M"));
         assert_eq!(on(8000, given).unwrap().shards, 3);
         for flags in [
             Flags { shards: Some(8), ..Flags::default() },

@@ -12,12 +12,33 @@ use crate::sources::Sources;
 pub(crate) const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
 /// By default, a broker runs only as many shards as get this many bytes each.
 pub(crate) const MEMORY_PER_DEFAULT_SHARD: u64 = 2 * MEMORY_PER_SHARD_MIN;
+/// The least memory that the process needs beside `--memory`, in bytes: its code, its stacks and
+/// the kernel's buffers.
+const PROCESS_MEMORY_MIN: u64 = 32 << 20;
 /// One window of replication may use 1/16 of a shard's memory.
 pub(crate) const WINDOW_MEMORY_SHARE: u64 = 16;
 
 /// The option that gives a broker at least `bytes`.
 fn option_for(bytes: u64) -> String {
     format!("--memory {}M", bytes.div_ceil(1 << 20))
+}
+
+/// Checks that `memory` bytes fit into the `limit` of the machine or the control group. The cache
+/// will fill them, and then the kernel would kill the process without a message.
+pub(crate) fn check_machine(memory: u64, limit: u64) -> Result<(), InvalidValue> {
+    let alternative = match limit.saturating_sub(PROCESS_MEMORY_MIN) {
+        room if room >= memory => return Ok(()),
+        room if room < MEMORY_PER_SHARD_MIN => String::new(),
+        room => format!(", or give at most --memory {}M", room >> 20),
+    };
+    let memory_mib = memory.div_ceil(1 << 20);
+    let process_mib = PROCESS_MEMORY_MIN >> 20;
+    Err(invalid!(
+        "{memory_mib} MiB, and {process_mib} MiB for the program itself, do not fit into the {} \
+         MiB of this machine or container. Raise its memory limit to at least {} MiB{alternative}",
+        limit >> 20,
+        memory_mib + process_mib
+    ))
 }
 
 /// Divides `memory` bytes among the shards.
