@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{InvalidValue, invalid};
 
-/// Where the images of Apache, Confluent and Bitnami keep their data. The first path of each pair
-/// does not exist in Ringlog's image, unless a volume is mounted there or below.
+/// Where the images of Apache, Confluent and Bitnami keep their data. A volume for that data is
+/// mounted at one of the two paths of a pair, or between them.
 const VOLUMES: [(&str, &str); 4] = [
     ("var/lib/kafka", "var/lib/kafka/data"),
     ("bitnami", "bitnami/kafka/data"),
@@ -27,12 +27,30 @@ const CONFIGURATIONS: [&str; 5] = [
     "opt/bitnami/kafka/config/server.properties",
 ];
 
+/// The kernel's list of mounts. The second word of each line is a mount point.
+const MOUNTS: &str = "proc/self/mounts";
+
 /// Whether a directory has files. One that cannot be read counts as having some.
 fn has_data(dir: &Path) -> bool {
     match std::fs::read_dir(dir) {
         Ok(mut entries) => entries.any(|it| it.is_ok_and(|it| it.file_name() != "lost+found")),
         Err(error) => error.kind() != ErrorKind::NotFound,
     }
+}
+
+/// Those of Kafka's directories that lie on a volume. All of them exist in Ringlog's image, so only
+/// the list of mounts can tell.
+fn on_volumes(root: &Path) -> Result<Vec<PathBuf>, InvalidValue> {
+    let mounts = std::fs::read(root.join(MOUNTS)).map_err(|error| {
+        invalid!("cannot read /{MOUNTS}: {error}. Name the directory with KAFKA_LOG_DIRS")
+    })?;
+    let mounts = String::from_utf8_lossy(&mounts);
+    let points = mounts.lines().filter_map(|line| line.split(' ').nth(1)?.strip_prefix('/'));
+    let points: Vec<_> = points.map(Path::new).collect();
+    let mounted = VOLUMES.iter().filter(|(top, dir)| {
+        points.iter().any(|point| point.starts_with(top) && Path::new(dir).starts_with(point))
+    });
+    Ok(mounted.map(|(_, dir)| root.join(dir)).collect())
 }
 
 /// The data directory to use in place of `own`, which is the image's default. `root` is `/`.
@@ -47,14 +65,12 @@ pub(crate) fn find(root: &Path, own: &Path) -> Result<PathBuf, InvalidValue> {
              RINGLOG_CONFIG={file}, or name the directory with KAFKA_LOG_DIRS"
         ));
     }
-    let mounted = VOLUMES.iter().filter(|(mount, _)| root.join(mount).exists());
-    let mounted: Vec<_> = mounted.map(|(_, dir)| root.join(dir)).collect();
-    let all = mounted.iter().map(PathBuf::as_path).chain([own]);
+    let all = VOLUMES.iter().map(|(_, dir)| root.join(dir)).chain([own.into()]);
     let mut candidates: Vec<_> = all.filter(|dir| has_data(dir)).collect();
     if candidates.is_empty() {
-        candidates.extend(mounted.iter().map(PathBuf::as_path));
+        candidates = on_volumes(root)?;
     }
-    match candidates[..] {
+    match &candidates[..] {
         [] => Ok(own.into()),
         [only] => Ok(only.into()),
         [one, other, ..] => Err(invalid!(
@@ -69,16 +85,26 @@ pub(crate) fn find(root: &Path, own: &Path) -> Result<PathBuf, InvalidValue> {
 mod tests {
     use super::*;
 
-    /// The answer in a container that has these files. A path that ends with `/` is a directory.
+    /// The answer in a container that has these files. A path that ends with `/` is a directory,
+    /// and one that begins with `/` is a mount point.
     fn answer(paths: &[&str]) -> Result<String, InvalidValue> {
         let root = std::env::temp_dir().join(format!("ringlog-volumes-{}", std::process::id()));
+        for dir in VOLUMES.iter().map(|(_, dir)| *dir).chain(["proc/self"]) {
+            std::fs::create_dir_all(root.join(dir)).unwrap();
+        }
+        let mut mounts = String::from("overlay / overlay rw 0 0\n");
         for path in paths {
+            if path.starts_with('/') {
+                mounts += &format!("/dev/vda {path} ext4 rw 0 0\n");
+                continue;
+            }
             let (dir, file) = path.rsplit_once('/').unwrap();
             std::fs::create_dir_all(root.join(dir)).unwrap();
             if !file.is_empty() {
                 std::fs::write(root.join(path), "").unwrap();
             }
         }
+        std::fs::write(root.join(MOUNTS), mounts).unwrap();
         let found = find(&root, &root.join("own"));
         std::fs::remove_dir_all(&root).unwrap();
         found.map(|dir| dir.strip_prefix(&root).unwrap().display().to_string())
@@ -91,16 +117,18 @@ mod tests {
         for (paths, expected) in [
             (&["own/"][..], "own"),
             (&["var/lib/kafka/data/meta.properties", "own/"], confluent),
-            (&["var/lib/kafka/data/lost+found/"], confluent),
-            (&["bitnami/"], bitnami),
-            (&["var/lib/kafka/data/", "tmp/kafka-logs/meta.properties"], "tmp/kafka-logs"),
-            (&["var/lib/kafka/data/", "own/meta.properties"], "own"),
+            (&["/var/lib/kafka/data", "tmp/kafka-logs/lost+found/"], confluent),
+            (&["/bitnami"], bitnami),
+            (&["/bitnami/kafka"], bitnami),
+            (&["/tmp", "/var/lib/kafka/log", "/bitnami/kafka/config"], "own"),
+            (&["/var/lib/kafka/data", "tmp/kafka-logs/meta.properties"], "tmp/kafka-logs"),
+            (&["/var/lib/kafka/data", "own/meta.properties"], "own"),
         ] {
             assert_eq!(answer(paths).as_deref(), Ok(expected), "{paths:?}");
         }
         for (paths, advice) in [
             (&["bitnami/kafka/data/meta.properties", "own/meta.properties"][..], "KAFKA_LOG_DIRS"),
-            (&["bitnami/", "var/lib/kafka/"], "KAFKA_LOG_DIRS"),
+            (&["/bitnami", "/var/lib/kafka"], "KAFKA_LOG_DIRS"),
             (&["mnt/shared/config/server.properties"], "RINGLOG_CONFIG="),
         ] {
             assert!(answer(paths).unwrap_err().to_string().contains(advice), "{paths:?}");
