@@ -1,288 +1,230 @@
-"""A stand-in for a container engine: one network, published ports, and processes in a chroot.
+"""The Docker engine of the suite: the machine's own, or a private one.
 
-The suite has its own network, mount and process namespaces, and plays the host in them. Each
-container has further namespaces, a read-only root, no capabilities and a seccomp filter.
+No image comes from a registry. The base images are made from Debian's packages, and kept in perf/cache.
 """
 
 import contextlib
-import errno
-import itertools
+import ctypes
 import json
 import os
-import re
-import signal
-import socket
-import ssl
+import platform
+import shutil
 import subprocess
-import sys
-import threading
-import time
-import urllib.error
-import urllib.request
+import tempfile
 from pathlib import Path
+from unittest import mock
 
-REPOSITORY = Path(__file__).resolve().parents[3]
-LAUNCH = [sys.executable, str(Path(__file__).with_name("launch.py"))]
-HOST_ADDRESS = "10.93.0.254"
-# How long any awaited condition may take on a busy machine.
-WAIT_SECONDS = 300
-HOSTS_BYTES = 4000
+from checks import HERE, REPOSITORY, Client, attempt, require, run, wait_until
 
-
-class Failure(Exception):
-    """A check has failed."""
-
-
-def require(condition, otherwise):
-    if not condition:
-        raise Failure(otherwise)
+CACHE = (REPOSITORY / "perf/cache/containers").resolve()
+# The only folder that a private engine can write to.
+SHARED = CACHE / "shared"
+NATIVE = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
+PROGRAMS = ["ringlog", "ringlog-loadgen"]
+# Takes the place of debian:13-slim, and has the certificate authorities too.
+BASE_IMAGE = "ringlog-test-base:13"
+KCAT_IMAGE = "ringlog-test-kcat:13"
+# The address of a private engine's machine, as sandbox.sh sets it.
+HOST_ADDRESS = "10.93.0.1"
 
 
-def passed(what):
-    print(f"  ok: {what}", flush=True)
+@contextlib.contextmanager
+def unfinished(folder):
+    """Gives a path that becomes `folder` if the block succeeds, so the cache has nothing half done."""
+    draft = folder.with_suffix(".unfinished")
+    shutil.rmtree(draft, ignore_errors=True)
+    print(f"installing {folder}", flush=True)
+    yield draft
+    draft.rename(folder)
 
 
-def attempt(*command, **options):
-    """Runs a command, and returns its result whether it fails or not."""
-    command = [str(word) for word in command]
-    return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, **options)
+def debian(release):
+    """Returns the root of a minimal Debian system."""
+    root = CACHE / release
+    if not root.exists():
+        with unfinished(root) as draft:
+            run("unshare", "--mount", "debootstrap", "--variant=minbase", "--include=ca-certificates",
+                release, draft, timeout=None)
+            run("chroot", draft, "apt-get", "clean")
+    return root
 
 
-def run(*command, **options):
-    """Returns the output of a command that must succeed."""
-    done = attempt(*command, **options)
-    require(done.returncode == 0, f"{' '.join(done.args)}:\n{done.stdout}{done.stderr}")
-    return done.stdout
-
-
-def wait_until(what, condition):
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not condition():
-        require(time.monotonic() < deadline, f"waited {WAIT_SECONDS} s until {what}")
-        time.sleep(0.5)
-
-
-def http_status(url, headers=()):
-    """The status of the answer to a GET request, or None if there is no answer."""
-    request = urllib.request.Request(url, headers=dict(headers))
-    try:
-        # Like a probe of Kubernetes, this checks no certificate.
-        with urllib.request.urlopen(request, timeout=30, context=ssl._create_unverified_context()) as response:
-            return response.status
-    except urllib.error.HTTPError as error:
-        return error.code
-    except OSError:
-        return None
-
-
-def default_seccomp():
-    """Podman's default profile, which forbids io_uring, with the error numbers of Docker's."""
-    profile = json.loads(Path("/usr/share/containers/seccomp.json").read_text())
-    for rule in profile["syscalls"]:
-        rule["names"] = [it for it in rule["names"] if not it.startswith(("io_uring", "clone3"))]
-    clone3 = {"names": ["clone3"], "action": "SCMP_ACT_ERRNO", "errnoRet": errno.ENOSYS}
-    return {"defaultErrnoRet": errno.EPERM, "syscalls": [*profile["syscalls"], clone3]}
-
-
-class Network:
-    """A bridge, and the host names that its containers can resolve. The host cannot."""
-
-    def __init__(self, work):
-        self.hosts = work / "hosts"
-        self.hosts.touch(0o644)
-        self.numbers = itertools.count(1)
-        os.makedirs("/run/netns", exist_ok=True)
-        run("mount", "-t", "tmpfs", "tmpfs", "/run/netns")
-        self.ip("link set lo up", "link add switch0 address 02:00:00:00:00:01 type bridge",
-                f"address add {HOST_ADDRESS}/24 dev switch0", "link set switch0 up")
-        self.client_namespace, _ = self.attach()
-
-    @staticmethod
-    def ip(*lines):
-        for line in lines:
-            run("ip", *line.split())
-
-    def attach(self):
-        """Returns a new network namespace and its address. No address is used twice."""
-        number = next(self.numbers)
-        name, address = f"c{number}", f"10.93.0.{number}"
-        self.ip(f"netns add {name}", f"link add {name} type veth peer name eth0 netns {name}",
-                f"link set {name} master switch0 up", f"-n {name} link set lo up",
-                f"-n {name} address add {address}/24 dev eth0", f"-n {name} link set eth0 up")
-        return f"/run/netns/{name}", address
-
-    def set_names(self, pairs):
-        """Replaces all pairs of name and address. One write of a fixed size hides no name."""
-        text = "".join(f"{address} {name}\n" for name, address in [("localhost", "127.0.0.1"), *pairs])
-        with open(self.hosts, "r+b", buffering=0) as file:
-            file.write(text.ljust(HOSTS_BYTES).encode())
-
-    def inside(self):
-        """The prefix that runs a program of this machine as if it were another container."""
-        return ["nsenter", f"--net={self.client_namespace}", "unshare", "--mount", "sh", "-c",
-                'mount --bind "$0" /etc/hosts && exec "$@"', self.hosts]
-
-
-class PublishedPort:
-    """Forwards the host's connections to the address that `target()` returns at that moment."""
-
-    def __init__(self, host, port, target):
-        self.listener = socket.create_server((host, port))
-        threading.Thread(target=self.accept, args=[target], daemon=True).start()
-
-    def accept(self, target):
-        while True:
-            try:
-                outer, _ = self.listener.accept()
-            except OSError:
-                return
-            threading.Thread(target=self.forward, args=[outer, target], daemon=True).start()
-
-    def forward(self, outer, target):
-        with outer, contextlib.suppress(OSError, LookupError), socket.create_connection(target()) as inner:
-            threading.Thread(target=self.copy, args=[outer, inner], daemon=True).start()
-            self.copy(inner, outer)
-
-    @staticmethod
-    def copy(source, sink):
-        with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                sink.sendall(data)
-            sink.shutdown(socket.SHUT_WR)
-
-    def close(self):
-        self.listener.shutdown(socket.SHUT_RDWR)
-        self.listener.close()
+def debian_with(name, packages, release="trixie"):
+    """Returns the root of a Debian system with further packages."""
+    root = CACHE / name
+    if not root.exists():
+        with unfinished(root) as draft:
+            run("cp", "-a", debian(release), draft)
+            # This keeps the packages from starting their services.
+            run("install", "/dev/stdin", draft / "usr/sbin/policy-rc.d", input="#!/bin/sh\nexit 101\n")
+            for command in ["update"], ["install", "--yes", "--no-install-recommends", *packages], ["clean"]:
+                run("chroot", draft, "apt-get", "-oDpkg::Options::=--force-unsafe-io", *command, timeout=None)
+    return root
 
 
 class Engine:
-    """What all containers of a run share. `root` and `config` are those of the image."""
+    """The machine's Docker. Within `with`, it has `image`, which is built from `programs`.
 
-    def __init__(self, work, root, config):
-        self.work, self.root, self.config = work, root, config
-        self.network = Network(work)
-        self.seccomp = default_seccomp()
+    `work` is the folder of this run, from which containers may mount files.
+    """
 
-    def volume(self, name, target):
-        """Returns a volume's mount. As in Docker, a new one is a copy of the image's directory."""
-        folder = self.work / f"volume-{name}"
-        if not folder.exists():
-            run("cp", "-a", f"{self.root}{target}", folder)
-        return str(folder), target, "rw"
+    # Runs a command where the engine runs.
+    prefix = []
+
+    def __init__(self, programs, work):
+        self.programs = programs
+        self.work = work
+        self.image = f"ringlog:{work.name}"
+
+    @classmethod
+    def is_running(cls):
+        return attempt(*cls.prefix, "sh", "-c", "docker info && docker compose version").returncode == 0
+
+    def __enter__(self):
+        self.import_image(BASE_IMAGE, debian("trixie"))
+        self.import_image(KCAT_IMAGE, debian_with("kcat", ["kcat"]))
+        self.build_image(self.image, self.programs)
+        return self
+
+    def __exit__(self, *_):
+        self.docker("rmi", "--force", self.image)
+
+    def as_host(self):
+        """Within this block, the suite and the programs that it starts are on the engine's machine."""
+        return contextlib.nullcontext()
+
+    def docker(self, *arguments, **options):
+        return run(*self.prefix, "docker", *arguments, **options)
+
+    def try_docker(self, *arguments, **options):
+        return attempt(*self.prefix, "docker", *arguments, **options)
+
+    def import_image(self, name, root):
+        if self.docker("images", "--quiet", name):
+            return
+        unused = [f"--exclude=./{it}" for it in ("var/lib/apt/lists", "usr/share/doc", "usr/share/locale")]
+        with subprocess.Popen(["tar", "-C", root, *unused, "-c", "."], stdout=subprocess.PIPE) as tar:
+            self.docker("import", "--change", 'CMD ["/bin/sleep", "infinity"]', "-", name, stdin=tar.stdout)
+
+    def build_command(self, *options):
+        return [*self.prefix, "docker", "build", "--file", REPOSITORY / "broker/deploy/Dockerfile",
+                f"--build-arg=BASE={BASE_IMAGE}", f"--build-arg=AUTHORITIES={BASE_IMAGE}", *options, REPOSITORY]
+
+    def build_image(self, name, programs):
+        """Builds the Dockerfile, with the programs of a folder in place of the stage that compiles."""
+        with tempfile.TemporaryDirectory(dir=self.work) as stage:
+            write_image_files(Path(stage, "files"), programs)
+            run(*self.build_command("--build-context", f"build={stage}", "--tag", name))
+
+    def client(self, bootstrap, network, settings=()):
+        """kcat in a container on that network."""
+        command = ["docker", "run", "--rm", "--interactive", "--network", network, KCAT_IMAGE]
+        return Client(bootstrap, [*self.prefix, *command], settings)
+
+    @contextlib.contextmanager
+    def temporary(self, kind):
+        """A new "volume" or "network"."""
+        name = f"{self.work.name}-{os.urandom(4).hex()}"
+        self.docker(kind, "create", name)
+        try:
+            yield name
+        finally:
+            self.docker(kind, "rm", name)
+
+    @contextlib.contextmanager
+    def container(self, *options, image=None, arguments=()):
+        """A running container. The options are those of `docker run`."""
+        name = self.docker("run", "--detach", *options, image or self.image, *arguments).strip()
+        try:
+            yield Container(self, name)
+        finally:
+            self.docker("rm", "--force", "--volumes", name)
+
+
+def write_image_files(files, programs):
+    """Writes what the Dockerfile's stage `files` holds."""
+    run("install", "--strip", "-D", "-t", files / NATIVE, *(programs / it for it in PROGRAMS))
+
+
+class PrivateEngine(Engine):
+    """Debian's Docker in the namespaces of sandbox.sh, which also have room for a Kubernetes."""
+
+    sandbox = [HERE / "sandbox.sh", CACHE]
+    prefix = [*sandbox, "run"]
+    packages = ["docker.io", "docker-cli", "docker-buildx", "docker-compose", "containernetworking-plugins",
+                "iproute2"]
+
+    @classmethod
+    def start(cls):
+        debian_with("root", cls.packages)
+        cls.stop()
+        log = SHARED / "dockerd.log"
+        with open(log, "w") as output:
+            process = subprocess.Popen([*cls.sandbox, "start"], stdin=subprocess.DEVNULL, stdout=output,
+                                       stderr=output, start_new_session=True)
+        wait_until("Docker runs", lambda: process.poll() is not None or cls.is_running())
+        require(process.poll() is None, f"Docker has not started:\n{log.read_text()}")
+
+    @classmethod
+    def stop(cls):
+        if (CACHE / "pid").exists():
+            run(*cls.sandbox, "stop")
+
+    @staticmethod
+    def proc():
+        """The folder in /proc of the sandbox's first process. Its `root` shows the sandbox's files."""
+        return Path("/proc", (CACHE / "pid").read_text().strip())
+
+    @contextlib.contextmanager
+    def as_host(self):
+        variables = {"DOCKER_HOST": f"unix://{SHARED}/docker.sock", "no_proxy": "*", "NO_PROXY": "*"}
+        with open("/proc/self/ns/net") as own, open(self.proc() / "ns/net") as private:
+            enter_namespace(private)
+            try:
+                with mock.patch.dict(os.environ, variables):
+                    yield
+            finally:
+                enter_namespace(own)
+
+
+def enter_namespace(file):
+    if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), 0) != 0:
+        raise OSError(ctypes.get_errno(), f"cannot enter {file.name}")
 
 
 class Container:
-    """Runs the image's entry point as process 1. The keywords override what the image says."""
+    def __init__(self, engine, name):
+        self.engine = engine
+        self.name = name
 
-    def __init__(self, engine, name, *, arguments=(), environment=None, mounts=(), user=None,
-                 groups=(), cpus=None, memory_bytes=None, seccomp=None):
-        self.name, self.config = name, engine.config
-        self.program = "sh" if "sh" in arguments[:1] else "/ringlog"
-        self.namespace, self.address = engine.network.attach()
-        folder = engine.work / f"{name}-{self.address}"
-        folder.mkdir()
-        root = folder / "root"
-        run("cp", "-al", engine.root, root)
-        mounts = [*mounts, (str(engine.network.hosts), "/etc/hosts", "ro"),
-                  ("/dev/null", "/dev/null", "rw"), ("/dev/urandom", "/dev/urandom", "rw")]
-        mounts += [engine.volume(folder.name, target) for target in self.config["Volumes"]
-                   if target not in [mount[1] for mount in mounts]]
-        for source, target, _ in [("/proc", "/proc", ""), *mounts]:
-            point = Path(f"{root}{target}")
-            point.parent.mkdir(parents=True, exist_ok=True)
-            point.mkdir(exist_ok=True) if os.path.isdir(source) else point.touch()
-        # The limits are not enforced. The container only finds them where cgroup v2 shows them.
-        limits = root / "sys/fs/cgroup"
-        limits.mkdir(parents=True)
-        (limits / "cpu.max").write_text(f"{int(cpus * 100000) if cpus else 'max'} 100000\n")
-        (limits / "memory.max").write_text(f"{memory_bytes or 'max'}\n")
-        self.specification = folder / "specification.json"
-        self.specification.write_text(json.dumps({
-            "root": str(root), "mounts": mounts, "hostname": name, "groups": groups,
-            "user": user or [int(it) for it in self.config["User"].split(":")],
-            "environment": dict(it.split("=", 1) for it in self.config["Env"]) | (environment or {}),
-            "seccomp": seccomp or engine.seccomp,
-        }))
-        self.log = folder / "container.log"
-        with open(self.log, "w") as log:
-            self.process = subprocess.Popen(
-                ["nsenter", f"--net={self.namespace}", "unshare", "--mount", "--uts", "--pid", "--kill-child",
-                 *LAUNCH, "start", self.specification, *self.config["Entrypoint"], *arguments],
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        wait_until(f"{name} has started", self.has_started)
+    def inspect(self):
+        return json.loads(self.engine.docker("inspect", self.name))[0]
 
-    def pid(self):
-        """The id of the container's process, as the suite sees it. Fails if it has exited."""
-        require(self.process.poll() is None, f"{self.name} has exited:\n{self.log.read_text()}")
-        children = attempt("pgrep", "--parent", self.process.pid).stdout
-        return int(children) if children else None
+    def address(self):
+        [network] = self.inspect()["NetworkSettings"]["Networks"].values()
+        return network["IPAddress"]
 
-    def has_started(self):
-        with contextlib.suppress(FileNotFoundError):
-            return os.readlink(f"/proc/{self.pid()}/exe").endswith(self.program)
-        return False
+    def log(self):
+        done = self.engine.try_docker("logs", self.name)
+        return done.stdout + done.stderr
 
     def execute(self, *command, **options):
-        """Like `docker exec`."""
-        return attempt("nsenter", "--target", self.pid(), "--mount", "--net", "--uts", "--pid",
-                       *LAUNCH, "exec", self.specification, *command, **options)
+        return self.engine.try_docker("exec", "--interactive", self.name, *command, **options)
 
     def is_healthy(self):
-        """Runs the image's health check once."""
-        kind, *command = self.config["Healthcheck"]["Test"]
-        require(kind == "CMD", "the health check needs a shell")
-        return self.execute(*command).returncode == 0
+        state = self.inspect()["State"]
+        require(state["Running"], f"the container has exited with {state['ExitCode']}:\n{self.log()}")
+        return state["Health"]["Status"] == "healthy"
 
-    def uses_io_uring(self):
-        return "[io_uring]" in attempt("ls", "-l", f"/proc/{self.pid()}/fd").stdout
+    def wait_until_healthy(self):
+        wait_until("the container is healthy", self.is_healthy)
 
-    def require_size(self, shards, memory_mib):
-        """Most of the broker's memory is for records, and each shard reports its share."""
-        with urllib.request.urlopen(f"http://{self.address}:9644/metrics", timeout=60) as response:
-            shares = re.findall(r'memory_budget_bytes.*use="chunks"} (\d+)', response.read().decode())
-        total_mib = sum(map(int, shares)) >> 20
-        require(len(shares) == shards and memory_mib / 2 < total_mib <= memory_mib,
-                f"{self.name} has {len(shares)} shards and {total_mib} MiB for records")
+    def exit_code(self):
+        """Waits for the container's end."""
+        return int(self.engine.docker("wait", self.name))
 
     def stop(self):
-        """Like `docker stop`. The broker must stop cleanly, and then its address is silent."""
-        os.kill(self.pid(), signal.SIGTERM)
-        status, log = self.process.wait(WAIT_SECONDS), self.log.read_text()
-        require(status == 0 and "stopped cleanly" in log, f"{self.name} exited with {status}:\n{log}")
-        Network.ip(f"link set {Path(self.namespace).name} down")
-
-
-class Client:
-    """kcat. `prefix` says where it runs, and `settings` are librdkafka's."""
-
-    def __init__(self, bootstrap, prefix=(), settings=()):
-        self.kcat = [*prefix, "kcat", "-b", bootstrap, *(f"-X{it}" for it in settings)]
-
-    def write(self, topic, partitions, value):
-        for partition in range(partitions):
-            run(*self.kcat, "-P", "-t", topic, "-p", partition, "-Xenable.idempotence=true",
-                "-Xmessage.timeout.ms=120000", input=value)
-
-    def require_records(self, topic, partitions, values):
-        """Every partition must have exactly these values."""
-        found = run(*self.kcat, "-C", "-t", topic, "-e", "-q", "-f", r"%p %o %s\n").splitlines()
-        wanted = [f"{partition} {offset} {value}" for partition in range(partitions)
-                  for offset, value in enumerate(values)]
-        require(sorted(found) == sorted(wanted), f"{topic} has {found}, and not {wanted}")
-
-    def partitions(self, topic):
-        return json.loads(run(*self.kcat, "-L", "-J", "-t", topic))["topics"][0]["partitions"]
-
-
-def exchange_records(container, nodes, inside, outside):
-    """Creates the topic `trial` with a leader on every node. Each client reads the other's records."""
-    done = container.execute("ringlog", "topic", "create", "--topic", "trial", "--partitions", nodes)
-    require(done.returncode == 0, done.stderr)
-    wait_until("every node leads a partition", lambda: nodes == len(
-        {it["leader"] for it in inside.partitions("trial")} - {-1}))
-    require(all(len(it["replicas"]) == nodes for it in inside.partitions("trial")), "replicas are missing")
-    inside.write("trial", nodes, "inside")
-    outside.write("trial", nodes, "outside")
-    for client in inside, outside:
-        client.require_records("trial", nodes, ["inside", "outside"])
-    passed(f"clients inside and outside write and read on {nodes} node(s)")
+        """The broker must stop cleanly."""
+        self.engine.docker("stop", "-t", 120, self.name)
+        code = self.exit_code()
+        require(code == 0 and "stopped cleanly" in self.log(), f"the container has exited with {code}:\n{self.log()}")

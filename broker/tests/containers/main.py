@@ -1,53 +1,81 @@
 #!/usr/bin/python3
-"""Tests the image, the compose files and the Helm chart without a container engine.
+"""Tests the image and the compose files in Docker, and the Helm chart in Kubernetes.
 
 It needs root. `.ci/nightly containers` installs the other programs that it needs, and runs it.
-With PERF_KEEP set, the containers' files and logs stay in target/perf.
+It uses the machine's Docker if one runs, and otherwise a private one. The chart always needs the private one.
+With PERF_KEEP set, the files of the run stay in perf/cache/containers/shared.
 """
 
 import argparse
+import contextlib
+import functools
+import importlib
 import os
 import shutil
+import signal
 import sys
-import tempfile
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 
-import chart
-import compose
-import image
-from engine import REPOSITORY, Engine, Failure
+from checks import REPOSITORY, Failure, require
+from engine import NATIVE, SHARED, Engine, PrivateEngine
 
-PARTS = {"image": image.check, "compose": compose.check, "chart": chart.check}
+# Each part is a module with `check(engine, *cases)`. A private engine's network has no way out, so a part
+# downloads what it needs in `install()`.
+PARTS = ["image", "compose", "swap", "libraries", "release", "chart", "compiling"]
+
+
+def run_parts(parts, programs, cleanup):
+    require((programs / "ringlog").exists(), "Run `.ci/release archives` first, or give --programs.")
+    work = SHARED / f"run-{os.getpid()}"
+    work.mkdir()
+    if "PERF_KEEP" not in os.environ:
+        cleanup.callback(shutil.rmtree, work, ignore_errors=True)
+
+    @functools.cache
+    def open_engine(private):
+        if private and not PrivateEngine.is_running():
+            cleanup.callback(PrivateEngine.stop)
+            PrivateEngine.start()
+        return cleanup.enter_context((PrivateEngine if private else Engine)(programs, work))
+
+    for name, *cases in parts:
+        print(name, flush=True)
+        part = importlib.import_module(name)
+        if hasattr(part, "install"):
+            part.install()
+        engine = open_engine(private=name == "chart" or not Engine.is_running())
+        with engine.as_host():
+            part.check(engine, *cases)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--program", help="a ringlog program [default: those of `.ci/release archives`]")
-    parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
+    parser.add_argument("parts", nargs="*", metavar="PART[:CASE...]", default=PARTS,
+                        help=f"any of {', '.join(PARTS)} [default: all]")
+    parser.add_argument("--programs", type=Path, default=REPOSITORY / "target/image-files" / NATIVE,
+                        help="a folder with ringlog and ringlog-loadgen [default: that of `.ci/release archives`]")
+    parser.add_argument("--engine", choices=["start", "stop"],
+                        help="only start or stop the private engine, which then serves all runs in between")
     arguments = parser.parse_args()
-    if "PERF_CONTAINERS_INSIDE" not in os.environ:
-        # When this process ends, the kernel removes its children, its mounts and its network.
-        variables = {key: value for key, value in os.environ.items() if not key.lower().endswith("_proxy")}
-        variables["PATH"] += f":{REPOSITORY}/perf/cache/tools/containers/bin"
-        os.execvpe("unshare", ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child",
-                               sys.executable, *sys.argv], variables | {"PERF_CONTAINERS_INSIDE": "1"})
+    parts = [it.split(":") for it in arguments.parts]
+    for name, *_ in parts:
+        if name not in PARTS:
+            parser.error(f"there is no part {name}")
     os.umask(0o022)
-    (REPOSITORY / "target/perf").mkdir(parents=True, exist_ok=True)
-    work = Path(tempfile.mkdtemp(prefix="containers-", dir=REPOSITORY / "target/perf"))
+    # No command may wait for the terminal, and `kill` must clean up as Ctrl-C does.
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    SHARED.mkdir(parents=True, exist_ok=True)
     try:
-        engine = Engine(work, *image.build(work, arguments.program))
-        for part in arguments.parts:
-            print(part, flush=True)
-            PARTS[part](engine)
+        if arguments.engine:
+            getattr(PrivateEngine, arguments.engine)()
+            return
+        with contextlib.ExitStack() as cleanup:
+            run_parts(parts, arguments.programs.resolve(), cleanup)
     except Failure as failure:
-        for log in sorted(work.glob("*/container.log"), key=os.path.getmtime)[-3:]:
-            print(f"--- {log.parent.name}", *log.read_text().splitlines()[-15:], sep="\n")
         sys.exit(f"FAILED: {failure}")
-    finally:
-        if "PERF_KEEP" not in os.environ:
-            shutil.rmtree(work, ignore_errors=True)
 
 
 if __name__ == "__main__":
