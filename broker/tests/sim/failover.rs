@@ -73,7 +73,7 @@ impl Story {
     }
 
     /// Creates a topic through node 1.
-    async fn create(&self, name: &str, partitions: i32, replicas: i16) -> CreatableTopicResult {
+    pub async fn create(&self, name: &str, partitions: i32, replicas: i16) -> CreatableTopicResult {
         let mut connection = Connection::open(self.node(1).address, seconds(30));
         let request = requests::create_topic(name, partitions, replicas, []);
         let mut created: CreateTopicsResponse =

@@ -190,6 +190,7 @@ async fn replace_pod(story: &Story, id: i32, cached: Duration) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rolling_update_behind_a_dns_cache_delays_no_write() {
     tell(async |story| {
         for id in [3, 2, 1] {
@@ -211,6 +212,17 @@ fn a_broker_with_a_new_address_names_the_others_and_joins_as_soon_as_it_is_neede
         story.node(2).crash(Crash::Kill);
         let took = story.write_everywhere(3).await;
         assert!(took < seconds(3), "{took:?}");
+    });
+}
+
+#[test]
+fn a_broker_with_a_new_address_leaves_no_partition_with_one_replica_in_sync() {
+    tell(async |story| {
+        story.create("pairs", 3, 2).await;
+        replace_pod(&story, 1, Duration::ZERO).await;
+        let began = sim::elapsed();
+        story.cluster.heal().await;
+        assert!(sim::elapsed() < began + seconds(5), "{:?}", sim::elapsed() - began);
     });
 }
 

@@ -90,12 +90,12 @@ impl Unavailable {
 }
 
 /// Whether the cluster serves its clients without this fenced broker: another broker is active,
-/// and each partition with a replica here takes writes.
+/// and each partition with a replica here takes writes and would outlive its leader.
 pub fn is_dispensable(sources: ConfigSources<'_>) -> bool {
     let ConfigSources { image, node_id, .. } = sources;
     let is_served = |topic: &TopicImage| {
         let mut own = topic.partitions.values().filter(|it| it.replicas.contains(&node_id));
-        own.all(|it| it.leader != NO_LEADER && !is_under_min_isr(sources, &topic.name, it))
+        own.all(|it| it.isr.len() > 1 && !is_under_min_isr(sources, &topic.name, it))
     };
     image.brokers.values().any(BrokerImage::is_active)
         && image.topics.values().all(|topic| is_served(topic))
