@@ -111,11 +111,18 @@ impl Nodes {
     /// Adds the nodes' settings to those of a `run`, except those for which the run has no use.
     pub fn complete(&self, run: &mut Settings) {
         let has_followers = run.get("replication-factor") != Some("1");
-        let has_readers = has_followers || run.get("groups") != Some("0");
+        let has_groups = run.get("groups") != Some("0");
+        let has_transactions = run.get("transactional").is_some_and(|it| it != "none");
         for (name, value) in &self.settings.0 {
-            let is_unused = name.starts_with("replica") && !has_followers
-                || name == "fetch-path" && !has_readers;
-            if !is_unused && run.get(name).is_none() {
+            let is_used = match name.split('.').next().unwrap_or(name) {
+                "replica" | "replication" => has_followers,
+                "fetch-path" => has_followers || has_groups,
+                "group" | "offsets" => has_groups,
+                "transaction" | "transactional" => has_transactions,
+                "share" | "new-address-wait-seconds" => false,
+                _ => true,
+            };
+            if is_used && run.get(name).is_none() {
                 run.set(name, value);
             }
         }

@@ -87,6 +87,7 @@ fn compare(place: &Place) -> Result<(), Failure> {
         ("--vary default.replication.factor=1,3 --output page/b", true, "factor (1 → 3)"),
         ("--vary num.io.threads=1,8", false, "num.io.threads has no effect"),
         ("--vary topic-config=preallocate=true,preallocate=false", false, "has no effect"),
+        ("--vary group.max.size=5,9", false, "the same settings"),
         ("--vary memory=1G,1024M", false, "the same settings"),
         (
             "--vary log.roll.ms=1000,2000 --with topic-config=segment.ms=5000",
