@@ -25,14 +25,23 @@ impl Host {
     /// Reads the host's description from `/proc`. Values that are unavailable are empty or 0.
     pub fn here() -> Host {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-        let cpuinfo = read("/proc/cpuinfo");
+        Host::parse(&read("/proc/sys/kernel/osrelease"), &read("/proc/cpuinfo"))
+    }
+
+    fn parse(release: &str, cpuinfo: &str) -> Host {
         let of = |name: &'static str| {
             let lines = cpuinfo.lines().filter_map(|line| line.split_once(':'));
             lines.filter(move |(key, _)| key.trim() == name).map(|(_, value)| value.trim())
         };
+        // On ARM64, Linux has only numbers for the model.
+        let numbers = || {
+            let implementer = of("CPU implementer").next()?;
+            let part = of("CPU part").next()?;
+            Some(format!("ARM64, implementer {implementer}, part {part}"))
+        };
         Host {
-            kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
-            cpu: of("model name").next().unwrap_or_default().to_owned(),
+            kernel: release.trim().to_owned(),
+            cpu: of("model name").next().map(str::to_owned).or_else(numbers).unwrap_or_default(),
             cpus: of("processor").count(),
         }
     }
@@ -57,4 +66,17 @@ pub fn on_cpus<T>(cpus: &[usize], action: impl FnOnce() -> Result<T, Error>) -> 
     let result = action();
     sched_setaffinity(None, &before).map_err(failed)?;
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Host;
+
+    #[test]
+    fn the_processor_is_named_on_both_architectures() {
+        let cpu = |cpuinfo| Host::parse("6.1.0", cpuinfo).cpu;
+        assert_eq!(cpu("model\t\t: 1\nmodel name\t: AMD EPYC\n"), "AMD EPYC");
+        let cortex = "CPU implementer\t: 0x41\nCPU part\t: 0xd03\n";
+        assert_eq!(cpu(cortex), "ARM64, implementer 0x41, part 0xd03");
+    }
 }
