@@ -1,6 +1,6 @@
 #!/sbin/busybox sh
 # The first process of the virtual machine of `cargo acceptance devices`. The kernel's command line
-# sets DEVICE, and PORT, at which the host reaches the broker.
+# sets DEVICE, the serial port CONTROL, and PORT, at which the host reaches the broker.
 set -e
 /sbin/busybox --install -s /bin
 export PATH=/sbin:/bin
@@ -32,9 +32,11 @@ esac
 mount -t "$type" $disk /mnt
 
 # Each line on the second serial port kills the broker, and is answered with its exit status.
-exec 3<>/dev/ttyS1
+exec 3<>"/dev/$CONTROL"
 stty -echo <&3
 ulimit -n 20000
+# The broker must not fall back to epoll unnoticed.
+export RINGLOG_IO_BACKEND=io_uring
 set +e
 while true; do
     # Without a journal, nearly every write to a segment meets an append.

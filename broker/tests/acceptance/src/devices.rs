@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -41,7 +41,33 @@ pub struct Arguments {
     /// Seed for the times of the kills
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Emulate an ARM64 machine, and run this build of ringlog in it
+    #[arg(long, value_name = "PROGRAM")]
+    arm64: Option<PathBuf>,
 }
+
+/// What differs between the emulated machines.
+struct Architecture {
+    debian_name: &'static str,
+    /// The emulator's command. It connects the character device `control` to a serial port.
+    emulator: &'static str,
+    /// The kernel's parameters that name the two serial ports.
+    serial_ports: &'static str,
+}
+
+const X86_64: Architecture = Architecture {
+    debian_name: "amd64",
+    emulator: "qemu-system-x86_64 -cpu max -device isa-serial,chardev=control,index=1",
+    serial_ports: "console=ttyS0 CONTROL=ttyS1",
+};
+
+/// It has two cores, so that two shards exchange messages.
+const ARM64: Architecture = Architecture {
+    debian_name: "arm64",
+    emulator: "qemu-system-aarch64 -machine virt -cpu neoverse-n1 -smp 2 \
+               -device pci-serial,chardev=control",
+    serial_ports: "console=ttyAMA0 CONTROL=ttyS0",
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Device {
@@ -71,13 +97,15 @@ impl Device {
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let image = TemporaryFolder::new(place.work(), "devices")?;
     let mut build = Command::new(place.root().join("broker/tests/vm/build.sh"));
-    build.arg(place.binaries().join("ringlog")).arg(place.cache()).arg(image.path());
+    let architecture = if arguments.arm64.is_some() { &ARM64 } else { &X86_64 };
+    let ringlog = arguments.arm64.clone().unwrap_or_else(|| place.binaries().join("ringlog"));
+    build.arg(architecture.debian_name).arg(ringlog).arg(place.cache()).arg(image.path());
     let mut promises = Promises::default();
     promises.note("kernel", process::output_of(&mut build)?.trim().into());
     for device in &arguments.parts {
         promises.part = device.name();
         let folder = TemporaryFolder::new(place.work(), device.name())?;
-        let mut guest = Guest::boot(image.path(), folder.path(), *device)?;
+        let mut guest = Guest::boot(architecture, image.path(), folder.path(), *device)?;
         let outcome = kill_under_load(place, &mut guest, folder.path(), arguments, &mut promises);
 
         let console = guest.emulator.log_text().to_lowercase();
@@ -122,27 +150,35 @@ struct Guest {
 
 impl Guest {
     /// Starts the machine from the files in `image`, and waits for its broker.
-    fn boot(image: &Path, folder: &Path, device: Device) -> Result<Guest, Failure> {
+    fn boot(
+        architecture: &Architecture,
+        image: &Path,
+        folder: &Path,
+        device: Device,
+    ) -> Result<Guest, Failure> {
         File::create(folder.join("disk"))?.set_len(DISK_BYTES)?;
         for name in ["kernel", "initramfs"] {
             fs::hard_link(image.join(name), folder.join(name))?;
         }
         let [broker, http, control] = [1; 3].map(free_ports);
+        let host = control.ip();
+        let port = control.port();
         let protection = if device == Device::Nvme { ",ms=8,pi=1" } else { "" };
         let hardware = format!(
-            "-accel tcg -cpu max -m 1G -display none -no-reboot -kernel kernel -initrd initramfs \
-             -serial stdio -serial tcp:{control},server=on,wait=off \
+            "-accel tcg -m 1G -display none -no-reboot -kernel kernel -initrd initramfs \
+             -serial stdio -chardev socket,id=control,host={host},port={port},server=on,wait=off \
              -drive id=d,file=disk,if=none,format=raw,cache=unsafe,throttling.iops-write=500 \
              -device nvme,serial=1 -device nvme-ns,drive=d{protection} \
              -nic user,model=virtio,restrict=on,hostfwd=tcp:{broker}-:9092,hostfwd=tcp:{http}-:8080"
         );
         let parameters = format!(
-            "console=ttyS0 loglevel=5 panic=-1 DEVICE={} PORT={}",
+            "{} loglevel=5 panic=-1 DEVICE={} PORT={}",
+            architecture.serial_ports,
             device.name(),
             broker.port()
         );
         let mut command = process::tethered("");
-        command.current_dir(folder).arg("qemu-system-x86_64").args(words(&hardware));
+        command.current_dir(folder).args(words(architecture.emulator)).args(words(&hardware));
         command.args(["-append", &parameters]);
         let log = folder.join("console.log");
         let emulator = Subprocess::spawn("the virtual machine", &mut command, &log, &log)?;
