@@ -14,7 +14,7 @@ jobs:
       - uses: actions/checkout@v4
       # These parts judge times and rates, and a shared runner is too noisy for that.
       - id: list
-        run: echo "names=$(.ci/nightly --list | grep -Evx 'hostile|loadgen|year' | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
+        run: echo "names=$(.ci/nightly --list | grep -Evx 'hostile|loadgen|registry_speed|year' | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
   run:
     needs: parts
     runs-on: ubuntu-24.04

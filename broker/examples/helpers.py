@@ -18,6 +18,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 BOOTSTRAP = os.environ["BOOTSTRAP_SERVERS"]
 PREFIX = os.environ["PREFIX"]
 SCRATCH = Path(os.environ["SCRATCH"])
+REGISTRY_URL = os.environ.get("RINGLOG_SCHEMA_REGISTRY", "http://127.0.0.1:9644")
 
 # How long to wait for anything, in seconds. A JVM on a busy machine needs much of this.
 TIMEOUT = 300
@@ -103,6 +104,23 @@ def start(name, *command, **options):
             **{"stdin": subprocess.DEVNULL, **options},
         )
     cleanup.callback(stop, name)
+
+
+def start_broker():
+    """Starts the example's own broker. After a kill, it finds its data again."""
+    (SCRATCH / "ringlog.log").touch()
+    earlier = len(log_of("ringlog"))
+    # The variables that configure your own broker must not reach this one.
+    env = {k: v for k, v in os.environ.items() if not k.startswith(("RINGLOG_", "KAFKA_"))}
+    start(
+        "ringlog", os.environ["RINGLOG"], "--listen", BOOTSTRAP,
+        "--http-listen", REGISTRY_URL.removeprefix("http://"),
+        "--data-dir", SCRATCH / "data", "--shards", 1, "--cpus", "none", "--memory", "256M",
+        # These settings shorten waits that only make sense in production.
+        "--set", "group.initial.rebalance.delay.ms=0", "--set", "log.cleaner.backoff.ms=1000",
+        env=env,
+    )
+    wait_for("the broker", lambda: "serving" in log_of("ringlog")[earlier:])
 
 
 def start_python(name, *arguments, **options):

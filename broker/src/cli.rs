@@ -16,6 +16,7 @@ use ringlog_tools::log::LogArgs;
 use ringlog_tools::probe::ProbeArgs;
 use ringlog_tools::produce::ProduceArgs;
 use ringlog_tools::quota::QuotaArgs;
+use ringlog_tools::schema::SchemaArgs;
 use ringlog_tools::settings::{LogLevelArgs, SettingsArgs};
 use ringlog_tools::topic::TopicArgs;
 use ringlog_tools::transaction::TransactionArgs;
@@ -67,11 +68,13 @@ pub enum Command {
     Topic(TopicArgs),
     /// Write the lines of standard input to a topic. The broker creates a missing topic if its
     /// settings allow that
-    Produce(ProduceArgs),
+    Produce(Box<ProduceArgs>),
     /// Print the messages of a topic. This joins no group, and creates no topic
     Consume(ConsumeArgs),
     /// List, describe, reset and delete consumer groups
     Group(GroupArgs),
+    /// List, show, register and check schemas, or import another schema registry
+    Schema(SchemaArgs),
     /// Show and change the settings of a broker, the cluster, a topic or a group
     Settings(SettingsArgs),
     /// Show or change how much the running brokers log
@@ -84,9 +87,9 @@ pub enum Command {
     Acl(Box<AclArgs>),
     /// Set, list and delete the quotas of users, client ids and addresses
     Quota(QuotaArgs),
-    /// The child process in which `consume` and the console decode messages
+    /// The child process in which schemas are parsed and applied
     #[command(hide = true, name = ringlog_schemas::COMMAND)]
-    DecodeSchemas,
+    SchemaWorker,
     /// Show the health of a cluster, balance it, or take a broker out of it
     Cluster(ClusterArgs),
     /// Run a cluster on this machine until you press Ctrl-C

@@ -28,7 +28,7 @@ use ringlog_metrics::loggers;
 use ringlog_shard::placement::Cpus;
 use ringlog_tools::{
     acl, cluster, consume, group, kafka_script, local, log, output, probe, produce, quota, restore,
-    settings, topic, transaction, user,
+    schema, settings, topic, transaction, user,
 };
 use rustix::process::{Signal, set_parent_process_death_signal};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -62,6 +62,7 @@ fn main() -> ExitCode {
         Some(Command::Produce(args)) => Ok(run_tool(|_| produce::run(&args))),
         Some(Command::Consume(args)) => Ok(run_tool(|_| consume::run(&args))),
         Some(Command::Group(args)) => Ok(run_tool(|out| group::run(&args, out))),
+        Some(Command::Schema(args)) => Ok(run_tool(|_| schema::run(&args))),
         Some(Command::Settings(args)) => Ok(run_tool(|out| settings::run(&args, out))),
         Some(Command::LogLevel(args)) => Ok(run_tool(|out| settings::run_log_level(&args, out))),
         Some(Command::Transaction(args)) => Ok(run_tool(|out| transaction::run(&args, out))),
@@ -71,7 +72,7 @@ fn main() -> ExitCode {
         Some(Command::Cluster(args)) => {
             Ok(cluster::run(&args).unwrap_or_else(|error| output::report(&error)))
         }
-        Some(Command::DecodeSchemas) => {
+        Some(Command::SchemaWorker) => {
             Ok(ringlog_schemas::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS))
         }
         Some(Command::Local(args)) => local::run(&args).map(|()| ExitCode::SUCCESS),

@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use ringlog_cluster::membership::handle::{Cluster, MembershipMessage};
-use ringlog_config::{Config, FetchPath, Listener};
+use ringlog_config::{Config, FetchPath, HttpListen, Listener};
 use ringlog_console::Http;
 use ringlog_console::health::Survey;
 use ringlog_dirs::space::DiskSpace;
@@ -69,9 +69,9 @@ use self::logs::{Locked, Opened};
 use self::progress::Progress;
 use self::steps::run_steps;
 
-/// File descriptors that are neither connections' nor segments': the HTTP port and its console,
-/// the membership and controller threads, and the files that helper threads open for a moment.
-const DESCRIPTORS_FIXED: u64 = 144;
+/// File descriptors that are neither connections' nor segments': those of the console, the schema
+/// registry, the membership and controller threads, and the files that helpers open for a moment.
+const DESCRIPTORS_FIXED: u64 = 104;
 /// The descriptors reserved for each shard: its rings, journals and wake-up descriptors. Each
 /// listener adds one, and each further log directory two.
 const DESCRIPTORS_PER_SHARD: u64 = 17;
@@ -121,10 +121,13 @@ struct Starting {
 
 impl Starting {
     /// Also returns the contents of the directory, or `None` if it has to be formatted.
-    fn new(config: Config, clocks: Clocks) -> anyhow::Result<(Starting, Option<Contents>)> {
+    fn new(mut config: Config, clocks: Clocks) -> anyhow::Result<(Starting, Option<Contents>)> {
         let begun = (clocks.now)();
         let status = Arc::<SharedStatus>::default();
         let http = ringlog_console::start(&config, clocks, &status)?;
+        // Clients are told this address, so it must be the one that the node has really got.
+        let bound = config.http_listen.zip(http.as_ref().map(Http::address));
+        config.http_listen = bound.map(|(listen, address)| HttpListen { address, ..listen });
         signing_keys::start(&config, &status)?;
         let data = create_directory(&config)?;
         let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
@@ -279,13 +282,14 @@ fn connection_limits(config: &Config) -> connections::Limits {
     let per_shard =
         DESCRIPTORS_PER_SHARD + (config.listeners.len() + 2 * (config.log_dirs.len() - 1)) as u64;
     let fixed = DESCRIPTORS_FIXED + config.tier.descriptors() + per_shard * config.shards as u64;
-    let room = files.saturating_sub(fixed).max(files / 2);
+    let http = |files| ringlog_console::connections_max(files) as u64;
+    let room = files.saturating_sub(fixed + http(files)).max(files / 2);
     if room < wanted {
         tracing::warn!(
             connections = room,
             "the limit of open files, {files}, allows fewer connections than max.connections = \
              {wanted}; raise it to {} plus 3 for each partition (ulimit -n)",
-            wanted + fixed
+            wanted + fixed + http(u64::MAX)
         );
     }
     connections::Limits::new(&config.defaults, room as usize)

@@ -1,6 +1,6 @@
 //! Runs `ringlog produce`, `consume` and `group` as users do, and `ringlog-client` below them.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -376,47 +376,6 @@ fn the_console_gets_settings_with_their_meaning_and_messages_that_are_cut() {
     assert_eq!(read["headers"][0]["value"]["text"], "c");
     assert_eq!(read["headers_omitted"], 1);
     assert_eq!(admin.topic_names(true), Ok(vec!["t".into()]));
-}
-
-/// Plays a schema registry. The schema with id N is at index N.
-fn serve_schemas(schemas: Vec<Value>) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("an address");
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-            let id: usize =
-                head[0].split([' ', '/']).find_map(|it| it.parse().ok()).expect("an id");
-            let _ = write!(stream, "HTTP/1.0 200 -\r\n\r\n{}", schemas[id]);
-        }
-    });
-    address
-}
-
-#[test]
-fn a_schema_that_breaks_its_decoder_costs_only_its_own_messages() {
-    // The library for Protobuf panics at `edition = "2023"`.
-    let edition = "CgdhLnByb3RvIhEKAUESDAoBYRgBIAEoBVIBYWIIZWRpdGlvbnNw6Ac=";
-    // This one makes a billion records out of no data.
-    let doubled = (1..30).fold(json!({"type": "record", "name": "r0", "fields": []}), |half, n| {
-        let fields = json!([{"name": "a", "type": half}, {"name": "b", "type": half["name"]}]);
-        json!({"type": "record", "name": format!("r{n}"), "fields": fields})
-    });
-    let registry = serve_schemas(vec![
-        json!({"schema": "\"long\""}),
-        json!({"schemaType": "PROTOBUF", "schema": edition}),
-        json!({"schema": doubled.to_string()}),
-    ]);
-    let (broker, cli) = start(&[]);
-    let topic = broker.client().create("t", 1);
-    let values: [&[u8]; 4] = [b"\0\0\0\0\x01\0", b"\0\0\0\0\x02", b"\0\0\0\0\0\x0e", b"text"];
-    broker.client().append(&topic, 0, batch(&values));
-    let shown = cli.out(&format!("consume t --schema-registry http://{registry}"));
-    let shown: Vec<_> = shown.lines().collect();
-    assert!(shown[0].starts_with("0x000000000100 (") && shown[0].contains("schema 1"), "{shown:?}");
-    assert!(shown[1].starts_with("0x0000000002 (") && shown[1].contains("schema 2"), "{shown:?}");
-    assert_eq!(shown[2..], ["7", "text"]);
 }
 
 #[test]

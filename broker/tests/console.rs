@@ -287,6 +287,13 @@ fn with_tls_the_console_logs_in_but_never_shows_the_nodes_certificate() {
 }
 
 #[test]
+fn schemas_are_read_with_the_rights_of_the_user() {
+    let node = Node::start(settings(&SASL));
+    let status = |user| node.get(&node.log_in(user), "subject?name=orders-value").status;
+    assert_eq!(["root", "bob"].map(status), [404, 403]);
+}
+
+#[test]
 fn pages_of_messages_miss_none_and_repeat_none() {
     // Nothing answers at the advertised port, as inside a container.
     let node = Node::start(Flags { advertised_port: Some(1), ..Flags::default() });
@@ -494,7 +501,7 @@ fn requests_without_their_bodies_lock_out_neither_other_users_nor_probes() {
         (node.get(&bob, "topics").status == 429).then_some(())
     });
     node.get(&root, "topics").ok();
-    stalled.extend((0..64).map(|_| stall("login", OWN)));
+    stalled.extend((0..ringlog_console::connections_max(u64::MAX)).map(|_| stall("login", OWN)));
     // A probe that is slow to send its request outlasts the next connections.
     eventually("the answer to a probe", || {
         let mut probe = node.connect();

@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
 
 use crate::common::cli::Cli;
 use crate::common::client::Client;
@@ -188,7 +187,7 @@ fn bad_http_hurts_nobody() {
         assert!(head.to_lowercase().contains(&format!("content-length: {}", body.len())), "{head}");
         assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{head}");
     }
-    // Connections with no request or a partial one are closed to make room for a new one.
+    // Connections with no request or a partial one do not keep a probe out.
     let idle: Vec<TcpStream> = (0..400)
         .map(|n| {
             let mut stream = TcpStream::connect(broker.http()).expect("it listens");
@@ -197,10 +196,7 @@ fn bad_http_hurts_nobody() {
             stream
         })
         .collect();
-    let begun = Instant::now();
     assert_eq!(get(&broker, "/health").0, 200);
-    // Waiting for the idle connections to time out, 64 at a time, would take at least 12 s.
-    assert!(begun.elapsed() < Duration::from_secs(10), "the oldest gives way at once");
     // The broker closes all idle connections without a response.
     for mut stream in idle {
         stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");

@@ -6,6 +6,8 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -43,6 +45,13 @@ impl Pipe {
     /// The process has no file descriptors left.
     pub fn pair() -> io::Result<[Pipe; 2]> {
         Ok(Socket::pair()?.map(Pipe))
+    }
+}
+
+/// Takes one end of a [`UnixStream::pair`], so that a thread without a ring can keep the other.
+impl From<UnixStream> for Pipe {
+    fn from(stream: UnixStream) -> Pipe {
+        Pipe(OwnedFd::from(stream).into())
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_metadata::access::Principal;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{
     CreatableTopic, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
@@ -16,6 +17,9 @@ use crate::right::Screened;
 
 /// Forwards a CreateTopics request.
 pub fn handle(world: &World, request: &Request<'_>, mut body: CreateTopicsRequest) -> Outcome {
+    if *request.principal == Principal::OWN_NODE {
+        return forward::create_as_broker(request, body);
+    }
     let refusal = |topic: &CreatableTopic| {
         let setting = topic.configs.iter().rfind(|it| it.name == "max.message.bytes")?;
         let why = world.config.check_batch_limit(&setting.name, setting.value.as_ref()?).err()?;

@@ -1,7 +1,8 @@
 //! DescribeCluster · key 60 · v0–2.  v1: brokers or controllers.  v2: fenced brokers.
 //!
 //! The brokers and the controller id are the same as in Metadata. As in Kafka, a broker refuses to
-//! describe the controllers' endpoints.
+//! describe the controllers' endpoints. Ringlog's commands also ask for the HTTP port, to find the
+//! schema registry.
 
 use ringlog_wire::api::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse, ENDPOINTS_BROKERS,
@@ -54,7 +55,10 @@ fn answer(
             is_fenced: broker.fenced,
         })
     });
+    let http = world.config.http_listen.filter(|_| view.include_http);
     DescribeClusterResponse {
+        http_address: http.map(|it| it.address.to_string()).unwrap_or_default(),
+        http_has_tls: http.is_some_and(|it| it.has_tls),
         cluster_id: world.image.cluster_id.to_string(),
         controller_id: world.controller_id(listener),
         brokers: brokers.collect(),

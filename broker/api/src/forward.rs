@@ -122,6 +122,21 @@ pub fn create_on_first_use<R: Message>(
     outcome
 }
 
+/// Passes on a request of the broker's own process. It gets no envelope, so the controller judges
+/// it by the broker's login. The response names no topic if the controller has not answered.
+pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> Outcome {
+    let to = request.reply_to();
+    let respond = move |_: &World, result: Result<CreateTopicsResponse, MetadataError>| {
+        to.answer(&result.unwrap_or_default())
+    };
+    let mut outcome = call(request, &create_topics::API, CREATE_TOPICS_VERSION, &create, respond);
+    if let Outcome::Forward(wrapped, _) = &mut outcome {
+        wrapped.wait = Duration::from_millis(create.timeout_ms.unsigned_abs().into());
+        wrapped.own = Some(create);
+    }
+    outcome
+}
+
 /// The request that creates a streams group's internal topics as if its member had sent it.
 pub fn for_streams_group(creation: TopicCreation) -> Wrapped {
     let TopicCreation { subject, client_id, topics, .. } = creation;

@@ -3,6 +3,8 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use ringlog_wire::sasl::login::Credentials;
 
 use crate::connection::{CallError, Cause, Connection, open_stream};
 use crate::error::{Error, ErrorKind, Result, check};
+use crate::security::Security;
 
 /// The default of [`Bootstrap::with_timeout`].
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -76,6 +79,16 @@ impl Bootstrap {
     #[must_use]
     pub fn with_shortcut(self, advertised: String, socket: SocketAddr) -> Bootstrap {
         Bootstrap { shortcut: Some((advertised, socket)), ..self }
+    }
+
+    /// The TLS and the login of each connection.
+    pub fn security(&self) -> Security {
+        Security { tls: self.tls.clone(), credentials: self.credentials.clone() }
+    }
+
+    /// What [`Bootstrap::with_timeout`] has set.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// These brokers, and `others` of the same cluster if none of these answers.
@@ -149,6 +162,25 @@ impl Client {
     /// A connection to the only address of `broker`.
     pub(crate) fn connect_to(broker: Bootstrap) -> Result<Client> {
         let stream = open(&broker).map_err(|error| error.about(&broker.addresses))?;
+        Client::begin(stream, broker)
+    }
+
+    /// A connection to the broker of this process, which serves the other end of `socket`. It has
+    /// the timeout and the client id of `bootstrap`, but no TLS and no login.
+    ///
+    /// # Errors
+    /// The broker does not answer.
+    pub fn within_process(socket: UnixStream, bootstrap: &Bootstrap) -> Result<Client> {
+        let timeout = Some(bootstrap.timeout);
+        let limited = socket.set_read_timeout(timeout).and(socket.set_write_timeout(timeout));
+        limited.map_err(|error| cannot_connect(error.to_string()))?;
+        // A client only reads and writes, which is the same for both kinds of socket.
+        let stream = Stream::plain(TcpStream::from(OwnedFd::from(socket)));
+        Client::begin(stream, bootstrap.at("this node".into()).with_credentials(None))
+    }
+
+    /// Asks for the API versions, and logs in.
+    fn begin(stream: Stream<TcpStream>, broker: Bootstrap) -> Result<Client> {
         let connection = Connection::new(stream, &broker.client_id);
         let mut client = Client { connection, broker, state: State::Usable };
         let code = client.connection.ask_versions(0).map_err(|error| {

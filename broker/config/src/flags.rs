@@ -262,8 +262,9 @@ pub struct Flags {
     /// info]
     #[arg(long, env = "RINGLOG_LOG", value_name = "FILTER", help_heading = MONITORING)]
     pub log: Option<String>,
-    /// The address on which the broker serves the console, /metrics, /health and /ready. Write
-    /// `https://` before it for TLS, or `none` to turn them off [default: 127.0.0.1:9644]
+    /// The address on which the broker serves the console, the schema registry, /metrics, /health
+    /// and /ready. Write `https://` before it for TLS, or `none` to turn them off [default:
+    /// 127.0.0.1:9644]
     #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "HOST:PORT", help_heading = MONITORING)]
     pub http_listen: Option<String>,
     /// Who may use the web console at --http-listen [default: auto]
@@ -277,8 +278,8 @@ pub struct Flags {
     /// has SASL if users log in, and otherwise the one between brokers or the first without SASL]
     #[arg(long, env = "RINGLOG_CONSOLE_LISTENER", value_name = "NAME", help_heading = MONITORING)]
     pub console_listener: Option<String>,
-    /// The address of a schema registry, with which the console decodes Avro, Protobuf and JSON
-    /// Schema. It may have the form https://USER:PASSWORD@HOST/PATH
+    /// The address of an outside schema registry with which the console decodes messages. It may
+    /// have the form https://USER:PASSWORD@HOST/PATH [default: the broker's own registry]
     #[arg(long, env = "RINGLOG_SCHEMA_REGISTRY", value_name = "URL", help_heading = MONITORING)]
     #[arg(hide_env_values = true)]
     pub schema_registry: Option<String>,

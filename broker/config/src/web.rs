@@ -1,4 +1,4 @@
-//! The HTTP client for the services that settings name: identity providers and schema registries.
+//! The web addresses that settings name, and the HTTP client for identity providers.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -92,6 +92,7 @@ const HEALTH_CHECKS: &[Check] = &[
     missing_signing_keys,
     unusable_bucket,
     failing_backups,
+    refused_schemas_topic,
     leaderless_partitions,
     partitions_under_min_isr,
     hanging_transactions,
@@ -109,6 +110,7 @@ const WARNINGS: &[Check] = &[
     settled_transactions,
     saturated_shards,
     waiting_balancing,
+    restricted_registry,
     many_connections,
     low_space,
     clients_at_their_limit,
@@ -203,6 +205,14 @@ fn replicas_behind(survey: &Survey) -> Vec<String> {
     let behind = survey.snapshots.iter().map(|shard| &shard.unavailable.behind);
     let problem = |all| format!("This broker's replicas are not in sync yet: {all}.");
     behind.filter(|it| it.count() > 0).map(problem).collect()
+}
+
+fn refused_schemas_topic(survey: &Survey) -> Vec<String> {
+    Vec::from_iter(survey.status.registry.problem.clone())
+}
+
+fn restricted_registry(survey: &Survey) -> Vec<String> {
+    Vec::from_iter(survey.status.registry.warning.clone())
 }
 
 fn problem_if(is_present: bool, text: &str) -> Vec<String> {

@@ -1,21 +1,27 @@
-//! The HTTP port, which serves `/metrics`, `/health`, `/ready` and the console.
+//! The HTTP port, which serves `/metrics`, `/health`, `/ready`, the console and the schema
+//! registry.
 //!
 //! ```text
 //! server: hyper, on one thread with tokio
-//!   ├─ shards:  /metrics, /health and /ready, on one thread that waits for the shards
-//!   └─ app:     the console's files, and its Kafka requests on a few threads of low priority
+//!   ├─ shards:    /metrics, /health and /ready, on one thread that waits for the shards
+//!   ├─ app:       the console's files, and its Kafka requests on a few threads of low priority
+//!   └─ registry:  the schema registry, with threads for each kind of its work
 //! ```
 //!
 //! [`health`] decides what the probes answer, and `lag` computes the lag of groups.
 //!
-//! Invariant: the thread with tokio never blocks, and the console shares no other thread with the
-//! three endpoints. So a busy console cannot delay a probe.
+//! Invariant: the thread with tokio never blocks, and the three parts share no other thread. So a
+//! busy console or registry cannot delay a probe.
 #![forbid(unsafe_code)]
 
 mod app;
+mod attempts;
+mod body;
+mod guard;
 pub mod health;
 mod lag;
 mod lock;
+mod registry;
 mod reply;
 mod server;
 mod shards;
@@ -31,8 +37,9 @@ use ringlog_config::{Config, ConsoleAccess, HTTPS_LISTENER, HttpListen};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
 use ringlog_metrics::{Detail, Query};
-use ringlog_shard::{Remote, net, uring};
+use ringlog_shard::{Remote, net, probe, uring};
 use server::Site;
+pub use server::connections_max;
 use shards::{Endpoints, Shards};
 use tokio::sync::oneshot;
 
@@ -82,8 +89,8 @@ pub fn start(
             tracing::warn!(
                 %address,
                 %error,
-                "this address is in use, so the console, /metrics, /health and /ready are not \
-                 served. Choose another address with --http-listen"
+                "this address is in use, so the schema registry, the console, /metrics, /health \
+                 and /ready are not served. Choose another address with --http-listen"
             );
             Ok(None)
         }
@@ -114,6 +121,9 @@ impl Http {
         status: &Arc<SharedStatus>,
     ) -> io::Result<Http> {
         let listener = net::listen(listen.address)?;
+        let connections_max = connections_max(probe::raise_open_files());
+        // The standard library's backlog is too short for many clients that start together.
+        rustix::net::listen(&listener, connections_max.max(128) as i32)?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -127,15 +137,17 @@ impl Http {
         let remote = Arc::new(OnceLock::new());
         let shards = Shards::new(remote.clone(), status.clone(), config, clocks);
         let endpoints = Endpoints::start(shards)?;
+        let registry = registry::Service::new(config, listen, clocks, status, remote.clone())?;
         let console = (config.console.access != ConsoleAccess::Off).then(|| {
             let listen = HttpListen { address, ..listen };
-            Console::start(config, listen, clocks, status, &endpoints, remote.clone())
+            Console::start(config, listen, clocks, status, &endpoints, &registry, remote.clone())
         });
         let tls = config.tls.of(HTTPS_LISTENER).filter(|_| listen.has_tls);
         let tls = tls.and_then(|tls| tls.server.clone());
         assert_eq!(tls.is_some(), listen.has_tls, "the configuration has loaded the key store");
-        let site = Site { endpoints, console, tls, hosts: config.console.hosts.clone() };
-        runtime.spawn(server::accept(listener, Arc::new(site)));
+        let hosts = config.console.hosts.clone();
+        let site = Site { endpoints, console, registry, tls, hosts };
+        runtime.spawn(server::accept(listener, Arc::new(site), connections_max));
         drop(entered);
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("ringlog-http".into()).spawn(move || {

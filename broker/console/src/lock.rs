@@ -1,4 +1,4 @@
-//! Locks the console's mutexes. None of them is held while anything waits.
+//! Locks the console's mutexes. The thread with tokio takes none that is held during a wait.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,13 +1,15 @@
 //! Accepts HTTP connections, and routes their requests.
 //!
-//! Invariants: at most [`CONNECTIONS_MAX`] connections are open, and a further one replaces the
+//! Invariants: at most [`connections_max`] connections are open, and a further one replaces the
 //! longest idle connection of the address that has most. A connection holds at most
 //! [`HEAD_BYTES_MAX`] of a request's head, and has a deadline whenever it waits for its client.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,20 +21,24 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use ringlog_shard::tls::ServerTls;
+use ringlog_tools::registry::CLUSTER_ID_PATH;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
-use crate::app::{Console, OnBody, check_browser, source};
+use crate::app::Console;
+use crate::attempts::source;
+use crate::body::{OnBody, SMALL_BYTES};
+use crate::guard::check_browser;
 use crate::lock::lock;
-use crate::reply;
 use crate::reply::Reply;
 use crate::shards::{Endpoint, Endpoints};
+use crate::{registry, reply};
 
-/// The most connections that may be open at once. A browser opens at most 6 for all of its tabs.
-const CONNECTIONS_MAX: usize = 64;
+/// The range of [`connections_max`]. Each connection may hold about 100 KiB.
+const CONNECTIONS: RangeInclusive<u64> = 64..=1024;
 /// The most bytes of a request line and its headers together.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// The longest time for a TLS handshake, and for the arrival of a connection's first request.
@@ -40,6 +46,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest time for sending a response and receiving the next request. The metrics page can
 /// have several megabytes.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same after a small response. Clients drop an idle connection earlier, so they do not send a
+/// request just when the server closes it.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The most bytes that are read and discarded after the last response. Closing a socket with unread
 /// input could make the client lose that response.
 const DRAIN_BYTES_MAX: usize = 64 << 10;
@@ -50,6 +59,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Site {
     pub endpoints: Endpoints,
     pub console: Option<Arc<Console>>,
+    pub registry: Arc<registry::Service>,
     pub tls: Option<ServerTls>,
     /// The host names under which a browser may use the port.
     pub hosts: Vec<String>,
@@ -97,8 +107,25 @@ struct OpenConnection {
     source: IpAddr,
 }
 
+/// How many connections the HTTP port holds in a process that may open this many `files`.
+pub fn connections_max(files: u64) -> usize {
+    (files / 8).clamp(*CONNECTIONS.start(), *CONNECTIONS.end()) as usize
+}
+
+/// Closes the longest idle connection of the address that has most.
+fn close_one(open: &mut Vec<OpenConnection>) {
+    let mut counts = HashMap::<IpAddr, usize>::new();
+    for connection in &*open {
+        *counts.entry(connection.source).or_default() += 1;
+    }
+    let rank = |at: &usize| (Reverse(counts[&open[*at].source]), open[*at].progress.get());
+    if let Some(oldest) = (0..open.len()).min_by_key(rank) {
+        open.swap_remove(oldest).task.abort();
+    }
+}
+
 /// Serves the port until the runtime ends.
-pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>) {
+pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>, connections_max: usize) {
     let mut open = Vec::<OpenConnection>::new();
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
@@ -107,14 +134,8 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>) {
             continue;
         };
         open.retain(|it| !it.task.is_finished());
-        let rank = |at: &usize| {
-            let OpenConnection { progress, source, .. } = &open[*at];
-            (Reverse(open.iter().filter(|other| other.source == *source).count()), progress.get())
-        };
-        if open.len() >= CONNECTIONS_MAX
-            && let Some(oldest) = (0..open.len()).min_by_key(rank)
-        {
-            open.swap_remove(oldest).task.abort();
+        if open.len() >= connections_max {
+            close_one(&mut open);
         }
         let progress = Arc::new(Progress(Mutex::new(Activity::idle_for(READ_TIMEOUT))));
         let task = tokio::spawn(connection(stream, peer.ip(), site.clone(), progress.clone()));
@@ -156,7 +177,8 @@ async fn serve(stream: &mut dyn Stream, peer: IpAddr, site: &Arc<Site>, progress
                 request.extensions_mut().insert(OnBody(Arc::new(begin_answer)));
             }
             let reply = route(&site, request, peer).await;
-            progress.set(Activity::idle_for(WRITE_TIMEOUT));
+            let is_small = reply.body().size_hint().lower() <= SMALL_BYTES as u64;
+            progress.set(Activity::idle_for(if is_small { IDLE_TIMEOUT } else { WRITE_TIMEOUT }));
             Ok::<_, Infallible>(reply)
         }
     });
@@ -164,7 +186,9 @@ async fn serve(stream: &mut dyn Stream, peer: IpAddr, site: &Arc<Site>, progress
     http.max_buf_size(HEAD_BYTES_MAX).half_close(true).title_case_headers(true);
     {
         let mut serving = pin!(http.serve_connection(TokioIo::new(&mut *stream), service));
-        while timeout_at(progress.deadline(), &mut serving).await.is_err() {
+        // The next request may bring the deadline forward.
+        let next_check = || progress.deadline().min(Instant::now() + WRITE_TIMEOUT);
+        while timeout_at(next_check(), &mut serving).await.is_err() {
             if progress.deadline() <= Instant::now() {
                 return;
             }
@@ -199,15 +223,22 @@ async fn route(site: &Site, request: Request<Incoming>, peer: IpAddr) -> Reply {
             }
         }
         (Some(_), _) => reply::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."),
+        (None, _) if path == CLUSTER_ID_PATH => match site.registry.cluster_id() {
+            Ok(id) => reply::text(StatusCode::OK, &id),
+            Err(why) => reply::text(StatusCode::SERVICE_UNAVAILABLE, &why.message),
+        },
+        (None, _) if ringlog_registry::Request::is_for_registry(path) => {
+            return site.registry.answer(request, peer).await;
+        }
         (None, Some(console)) if Console::serves(path) => {
             return console.answer(request, peer).await;
         }
         (None, _) => reply::text(
             StatusCode::NOT_FOUND,
-            "Not found. Use /metrics, /health, /ready or /caught-up.",
+            "Not found. Use /metrics, /health, /ready, /caught-up or /subjects.",
         ),
     };
-    // Only browsers keep their connection. A probe that is a shell script reads until the end.
+    // A probe that is a shell script reads until the connection ends.
     reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     reply
 }

@@ -8,6 +8,8 @@ import { Group } from './pages/group.js';
 import { Groups } from './pages/groups.js';
 import { Closed, Entrance, Login } from './pages/login.js';
 import { Overview } from './pages/overview.js';
+import { Subject } from './pages/subject.js';
+import { Subjects } from './pages/subjects.js';
 import { Topic } from './pages/topic.js';
 import { Topics } from './pages/topics.js';
 import { Transactions } from './pages/transactions.js';
@@ -20,6 +22,7 @@ const SECTIONS = {
   overview: 'Overview',
   topics: 'Topics',
   groups: 'Groups',
+  schemas: 'Schemas',
   transactions: 'Transactions',
   access: 'Access',
   cluster: 'Cluster',
@@ -53,6 +56,9 @@ function page(section, name, tab, session) {
   }
   if (section === 'groups') {
     return name ? html`<${Group} key=${name} name=${name} />` : html`<${Groups} />`;
+  }
+  if (section === 'schemas') {
+    return name ? html`<${Subject} key=${name} name=${name} tab=${tab} />` : html`<${Subjects} />`;
   }
   if (section === 'transactions') return html`<${Transactions} />`;
   if (section === 'access') return html`<${Access} tab=${name} />`;

@@ -1,10 +1,11 @@
-"""Apicurio keeps its schemas in Ringlog, and `ringlog consume` decodes messages with them."""
+"""Serializers register their schemas in Ringlog, and `ringlog consume` decodes their messages."""
 
 import json
 
-from helpers import check, create_topic, ringlog, stop
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, SchemaRegistryError
+
+from helpers import REGISTRY_URL, check, create_topic, ringlog
 from producer import order, payment, review, write
-from registry import URL, start_registry
 
 EXPECTED = {
     order: {"id": 17, "to": {"city": "Oslo"}, "note": "fragile"},
@@ -13,25 +14,33 @@ EXPECTED = {
     review: {"stars": 5, "text": "Quick"},
 }
 topics = {kind: create_topic(kind.__name__ + "s") for kind in EXPECTED}
+registry = SchemaRegistryClient({"url": REGISTRY_URL})
+subject = topics[order] + "-value"
 
 
-def consume(kind):
-    return ringlog("consume", topics[kind], "--schema-registry", URL).strip()
+def add_field(field):
+    first = registry.get_version(subject, 1).schema
+    record = json.loads(first.schema_str)
+    record["fields"].append(field)
+    try:
+        registry.register_schema(subject, Schema(json.dumps(record), "AVRO", first.references))
+    except SchemaRegistryError as error:
+        print(f"  {error.error_message}")
 
 
-print("\nApicurio starts, and three producers write Avro, Protobuf and JSON.")
-start_registry()
+print("\nThree producers write Avro, Protobuf and JSON, and `ringlog consume` prints:")
+found = {}
 for kind, topic in topics.items():
-    write(URL, topic, kind)
-    print(f"  {consume(kind)}")
+    write(registry, topic, kind)
+    line = ringlog("consume", topic).strip()
+    print(f"  {line}")
+    found[kind] = json.loads(line)
+check("All three messages are decoded.", found, EXPECTED)
 
-print("\nThe registry stops.")
-stop("registry")
-shown = consume(order)
-is_explained = shown.startswith("0x00") and "the schema registry fails" in shown
-check("The message appears as hex, with the reason.", is_explained, True)
+print("\nA developer adds a field that the earlier orders lack.")
+add_field({"name": "gift", "type": "boolean"})
+check("The registry refuses the change.", registry.get_versions(subject), [1])
 
-print("\nThe registry starts again. It has no files of its own.")
-start_registry()
-found = {kind: json.loads(consume(kind)) for kind in topics}
-check("All three messages are readable, with the schemas from Ringlog's log.", found, EXPECTED)
+print("\nThe developer gives that field a default.")
+add_field({"name": "gift", "type": "boolean", "default": False})
+check("The schema has a second version.", registry.get_versions(subject), [1, 2])

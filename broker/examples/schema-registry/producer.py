@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 from confluent_kafka import Producer
-from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
+from confluent_kafka.schema_registry import Schema, SchemaReference
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
@@ -31,16 +31,18 @@ def payment(registry):
     sys.path.append(str(SCRATCH))
     from payment_pb2 import Payment
 
-    amount, paid_at = {"cents": 1250, "currency": "NOK"}, {"seconds": 1798761600}
-    return ProtobufSerializer(Payment, registry), Payment(order_id=17, amount=amount, paid_at=paid_at)
+    conf = {"reference.subject.name.strategy": lambda _context, file: PREFIX + file.name}
+    amount = {"cents": 1250, "currency": "NOK"}
+    value = Payment(order_id=17, amount=amount, paid_at={"seconds": 1798761600})
+    return ProtobufSerializer(Payment, registry, conf), value
 
 
 def review(registry):
     return JSONSerializer((SCHEMAS / "review.json").read_text(), registry), {"stars": 5, "text": "Quick"}
 
 
-def write(url, topic, kind):
-    serializer, value = kind(SchemaRegistryClient({"url": url}))
+def write(registry, topic, kind):
+    serializer, value = kind(registry)
     producer = Producer({"bootstrap.servers": BOOTSTRAP})
     producer.produce(topic, serializer(value, SerializationContext(topic, MessageField.VALUE)))
     producer.flush()

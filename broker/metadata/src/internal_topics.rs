@@ -8,6 +8,8 @@ use crate::names::SHARE_STATE_TOPIC;
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic that stores the state of transactions.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+/// The topic of the schema registry. It has no coordinator, and clients see an ordinary topic.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// What a coordinator coordinates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

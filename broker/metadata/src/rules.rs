@@ -13,7 +13,7 @@ use ringlog_wire::batch::{Compression, TimestampType};
 use crate::config_value::{is_true, trim};
 use crate::defaults::BrokerDefaults;
 use crate::image::RESOURCE_TOPIC;
-use crate::internal_topics::Kind;
+use crate::internal_topics::{Kind, SCHEMAS_TOPIC};
 use crate::topic_config::ConfigSources;
 use crate::{broker_config, tiering, topic_config};
 
@@ -61,6 +61,8 @@ pub struct TopicRules {
     pub verifies_transactions: bool,
     /// `min.insync.replicas`.
     pub min_isr: usize,
+    /// Whether a produced batch may name the offset at which the log has to end.
+    pub takes_conditions: bool,
 }
 
 impl Default for TopicRules {
@@ -76,6 +78,7 @@ impl Default for TopicRules {
             validation: Validation::Records,
             verifies_transactions: true,
             min_isr: 1,
+            takes_conditions: false,
         }
     }
 }
@@ -151,6 +154,11 @@ impl Values<'_> {
     /// The effective durability. A coordinator's log is as durable as the most durable topic,
     /// because losing a commit would lose the data that it acknowledged.
     fn durability(&self) -> Durability {
+        // The id of a lost schema would be given to another schema. This is not left to the topic's
+        // `flush.messages`, because that would make the coordinators flush every commit too.
+        if self.topic == SCHEMAS_TOPIC {
+            return Durability::Synced;
+        }
         let own = self.own_durability();
         if Kind::of_topic(self.topic).is_none() {
             return own;
@@ -193,6 +201,7 @@ impl TopicRules {
                 _ => Validation::Records,
             },
             min_isr: values.number(topic_config::MIN_INSYNC_REPLICAS).max(1) as usize,
+            takes_conditions: topic == SCHEMAS_TOPIC,
             verifies_transactions: sources
                 .broker_value("transaction.partition.verification.enable")
                 .is_none_or(|value| trim(value).eq_ignore_ascii_case("true")),
@@ -335,6 +344,13 @@ mod tests {
         assert_eq!(config_of(&image, "careful").durability, Durability::Synced);
         assert_eq!(config_of(&image, "__consumer_offsets").durability, Durability::Synced);
         assert_eq!(config_of(&image, "other").durability, Durability::Written);
+    }
+
+    #[test]
+    fn schemas_are_flushed_without_slowing_commits_down() {
+        let image = image(&[(SCHEMAS_TOPIC, "cleanup.policy", "compact")]);
+        assert_eq!(config_of(&image, SCHEMAS_TOPIC).durability, Durability::Synced);
+        assert_eq!(config_of(&image, "__consumer_offsets").durability, Durability::Written);
     }
 
     #[test]

@@ -39,6 +39,7 @@ mod query;
 pub mod quorum;
 pub mod recent;
 pub mod refusals;
+pub mod registry;
 pub mod replication;
 pub mod report;
 pub mod share_state;

@@ -1,6 +1,8 @@
-//! How other threads get the figures of a shard.
+//! How other threads get the figures of a shard, or a connection to it.
 
 use std::sync::mpsc::Sender;
+
+use ringlog_shard::Pipe;
 
 use crate::groups::GroupQuery;
 use crate::snapshot::{Detail, Snapshot, Totals};
@@ -18,4 +20,6 @@ pub enum Query {
     Totals(Sender<Totals>),
     /// Asks for a part of the metrics of groups.
     Groups(Box<GroupQuery>),
+    /// Asks the shard to serve Kafka's requests on this connection, with the node's own rights.
+    Connect(Pipe),
 }

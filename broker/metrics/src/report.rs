@@ -64,6 +64,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     logins(&mut text, &info.status);
     crate::backups::families(&mut text, &info.status);
     console(&mut text, &info.status);
+    crate::registry::families(&mut text, &info.status.registry);
     refusals(&mut text, snapshots, &info.status);
     hanging_transactions(&mut text, snapshots);
     let tier_reads: Vec<_> = shards.iter().map(|shard| shard.figures.tier_reads).collect();

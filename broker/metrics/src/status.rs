@@ -7,12 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use ringlog_controller::decisions::Balancing;
+use ringlog_metadata::Image;
 use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_shard::Backend;
 use ringlog_wire::api::quorum::SharedCommit;
 
 use crate::quorum::QuorumFigures;
 use crate::refusals::RefusalFigures;
+use crate::registry::RegistryStatus;
 
 /// The broker cannot reach an active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -198,7 +200,7 @@ pub struct BackupStatus {
 }
 
 /// The state of the process at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProcessStatus {
     /// Present while the broker has no active controller.
     pub controller_outage: Option<ControllerOutage>,
@@ -226,10 +228,12 @@ pub struct ProcessStatus {
     pub backups: BTreeMap<usize, BackupStatus>,
     /// The latest changes of leaders, the newest last.
     pub elections: VecDeque<Election>,
-    /// Whether the broker enforces an ACL that applies only to some client addresses.
-    pub has_acls_with_hosts: bool,
+    /// The cluster's metadata as shard 0 has it, once the shards run.
+    pub image: Option<Arc<Image>>,
     /// The use of the console.
     pub console: ConsoleCounts,
+    /// The state of the schema registry.
+    pub registry: RegistryStatus,
 }
 
 impl ProcessStatus {

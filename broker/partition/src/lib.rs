@@ -10,6 +10,7 @@
 //! - [`slab`]: the keys of a shard's logs and pending requests.
 #![forbid(unsafe_code)]
 
+pub mod condition;
 pub mod datadir;
 pub mod fetch_session;
 pub mod gather;

@@ -18,6 +18,8 @@ use ringlog_wire::batch::{
 };
 use ringlog_wire::error::ErrorCode;
 
+use crate::condition::Condition;
+
 /// The most invalid records of one batch that a refusal lists.
 pub const RECORD_PROBLEMS_MAX: usize = 100;
 /// The timestamp of a record without a timestamp. The topic's timestamp limits do not apply to it.
@@ -191,7 +193,8 @@ fn next_batch(bytes: &[u8]) -> Result<Option<BatchAndRest<'_>>, ProduceError> {
 fn check_header(batch: &Batch<'_>, rules: &TopicRules) -> Result<(), ProduceError> {
     let header = batch.header();
     assert!(header.size() >= HEADER_BYTES, "parse() checked it");
-    let (code, why) = if header.base_offset != 0 {
+    let is_conditional = || rules.takes_conditions && Condition::of(header).is_some();
+    let (code, why) = if header.base_offset != 0 && !is_conditional() {
         (ErrorCode::InvalidRecord, "The base offset of a produced batch must be 0.")
     } else if header.size() > rules.message_bytes_max {
         (ErrorCode::MessageTooLarge, "The batch is larger than max.message.bytes.")

@@ -1,53 +1,70 @@
-//! Makes messages readable whose producers use a schema registry, for `ringlog consume` and the
-//! console. Such a key or value has Confluent's wire format:
+//! All that needs to understand a schema in Avro, Protobuf or JSON Schema.
 //!
-//! ```text
-//! 0 u8 | schema id u32, big endian | for Protobuf: which message of the file | the encoded data
-//! ```
+//! | type | what it does | for whom |
+//! |--|--|--|
+//! | [`Workers`] | parses and compares schemas | the registry |
+//! | [`Decoder`] | turns keys and values into JSON | `ringlog consume` and the console |
+//! | [`Encoder`] | turns JSON into keys and values | `ringlog produce` |
 //!
-//! A [`Decoder`] passes such payloads to a process of its own. There `registry` fetches and caches
-//! the schemas, `avro` and `protobuf` decode, and `json` writes the result.
-//!
-//! Invariants: nothing here runs on a shard. Any client chooses the bytes, so their size, their
-//! depth and the size of the result are limited. A payload that cannot be decoded keeps its bytes,
-//! and gets the reason.
+//! Invariants:
+//! - Any client chooses the schemas and the data, and can make a library panic, loop or take
+//!   gigabytes. So the formats' code runs only in child processes, which the kernel limits.
+//! - A child uses no network and knows no password. Its parent gets schemas from a [`Source`].
+//! - Every call blocks, so nothing here runs on a shard.
 #![forbid(unsafe_code)]
 
 mod avro;
-mod error;
+mod child;
+mod decoder;
+mod encoder;
+mod format;
+mod framing;
 mod json;
-mod process;
+mod json_schema;
 mod protobuf;
-mod registry;
 #[cfg(test)]
-mod tests;
+mod rule_table;
+mod source;
+mod tree;
+mod workers;
 
-use ringlog_client::{Decoded, Undecodable};
+pub use self::child::{COMMAND, serve};
+pub use self::decoder::{Decoder, names_schema};
+pub use self::encoder::Encoder;
+pub use self::format::Invalid;
+pub use self::framing::SchemaName;
+pub use self::source::{Source, SourceError};
+pub use self::workers::{WORKERS_MAX, Workers};
 
-use self::error::DataError;
-pub use self::process::{COMMAND, Decoder, serve};
-use self::registry::{Registry, Schema};
-
-/// The largest payload that is decoded, in bytes. It is Kafka's default limit for a message.
-const PAYLOAD_BYTES_MAX: usize = 1 << 20;
-
-impl Registry {
-    /// Decodes the bytes that follow a schema's id. This blocks while it fetches a new schema.
-    fn decode(&self, id: u32, data: &[u8]) -> Result<Decoded, Undecodable> {
-        let (format, json) = match &*self.schema(id)? {
-            Schema::Avro(schema) => ("Avro schema", schema.decode(data)),
-            Schema::Protobuf(file) => ("Protobuf schema", protobuf::decode(file, data)),
-            Schema::Json => ("JSON Schema", json::compact(data).map_err(DataError::Json)),
-        };
-        let schema = format!("{format} {id}");
-        let json = json.map_err(|why| {
-            Undecodable(format!("{schema} cannot read it: {}", shortened(&why.to_string())))
-        })?;
-        Ok(Decoded { schema, json })
-    }
+/// Why the work with a schema has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The schema or the data is wrong.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// A schema cannot be fetched.
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    /// The child has ended, or has not answered.
+    #[error("it needs too much time or memory, or its parser has crashed")]
+    Limit,
+    /// No child became free in time.
+    #[error("all processes for schemas are busy")]
+    Busy,
+    /// The system has refused to start a child.
+    #[error("the process for schemas cannot start: {0}")]
+    Start(std::io::Error),
 }
 
-/// The beginning of a library's error, which may quote a whole schema or payload.
-fn shortened(why: &str) -> String {
-    why.chars().take(200).collect()
+/// A schema with the names and the texts of its imports.
+#[cfg(test)]
+fn resolved(
+    format: ringlog_registry::Format,
+    text: &str,
+    imports: &[(&str, &str)],
+) -> ringlog_registry::Resolved {
+    let imports = imports
+        .iter()
+        .map(|&(name, text)| ringlog_registry::Import { name: name.into(), text: text.into() });
+    ringlog_registry::Resolved { format, text: text.into(), imports: imports.collect() }
 }

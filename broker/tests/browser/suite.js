@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { Broker, eventually, startCluster } from './brokers.js';
+import { Broker, eventually, run, startCluster } from './brokers.js';
 import { Visitor, launch } from './visitor.js';
 
 let browser;
@@ -352,6 +352,52 @@ test("see a topic's consumers, and delete its oldest records", async (t) => {
   await you.follow('Transactions');
   await you.sees('No transaction is open');
   await you.inspects('transactions-empty');
+});
+
+test('compare the versions of a schema, and read a message that has it', async (t) => {
+  const broker = await own(t, []);
+  const feed = (words, input) =>
+    run('ringlog', [...words.split(' '), '--bootstrap-server', broker.kafka], input);
+  const record = (name, ...fields) => JSON.stringify({ type: 'record', name, fields });
+  const you = await Visitor.open(t, browser, broker.url);
+  await you.follow('Schemas');
+  await you.sees('No schemas to show');
+  await you.inspects('subjects-empty');
+
+  const id = (type) => ({ name: 'id', type, doc: '<img src=x onerror=alert(1)>' });
+  const to = { name: 'to', type: ['null', 'City'], default: null };
+  const order = 'schema register orders-value - --format avro';
+  await feed('schema register shop/city - --format avro', record('City', id('int')));
+  await feed(order, record('Order', id('int')));
+  await feed(order, record('Order', id('long')));
+  await feed(`${order} --reference City=shop/city:1`, record('Order', id('long'), to));
+  await feed('schema register clicks-value - --format protobuf', 'syntax = "proto3"; message A {}');
+  await feed('schema delete orders-value --version 1 --yes');
+  await you.page.reload();
+  await you.page.getByRole('row', { name: 'orders-value Avro 3 4' }).waitFor();
+  await you.inspects('subjects');
+  await you.follow('orders-value');
+  await you.sees('2 versions · compatibility BACKWARD');
+  await you.sees('onerror');
+  await you.inspects('subject');
+
+  await you.press('Compare');
+  await you.sees('9 lines added, 0 lines removed');
+  await you.page.getByLabel('From version').selectOption('From version 1 (deleted)');
+  await you.sees('10 lines added, 1 line removed');
+  assert.equal((await you.page.locator('del').textContent()).trim(), '"type": "int",');
+  await you.inspects('subject-difference');
+  await you.press('Schema');
+  await you.follow('shop/city');
+  await you.sees('1 version ·');
+  await you.page.goto(`${broker.url}#/schemas/missing`);
+  await you.sees("Subject 'missing' not found");
+
+  await feed('produce orders --value-subject orders-value', '{"id": 17, "to": {"id": 5}}');
+  await you.page.goto(`${broker.url}#/topics/orders`);
+  await you.page.getByText('{"id":17,"to":{"id":5}}').click();
+  await you.sees('Avro schema 4');
+  await you.inspects('message-decoded');
 });
 
 test('a closed console says what to set', async (t) => {

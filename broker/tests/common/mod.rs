@@ -11,6 +11,7 @@ pub mod exposition;
 pub mod oracle;
 pub mod process;
 pub mod records;
+pub mod rest;
 pub mod schema;
 pub mod tls;
 

@@ -2,6 +2,7 @@
 
 mod machine;
 mod processes;
+mod registry;
 mod settings;
 mod sockets;
 mod users;

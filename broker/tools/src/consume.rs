@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use ringlog_client::{
-    Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result, Start, Uncommitted, counted,
+    Admin, Bootstrap, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result, Start,
+    Uncommitted, Undecodable, counted,
 };
-use ringlog_config::{parse_bytes, web};
-use ringlog_schemas::Decoder;
+use ringlog_config::parse_bytes;
+use ringlog_schemas::{Decoder, Workers};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::connect::ConnectArgs;
 use crate::line::Line;
 use crate::names::TopicName;
 use crate::output::{json_line, printable, warn};
+use crate::registry::{DECODE_TIMEOUT, RegistryArgs, Schemas};
 use crate::time;
 
 /// How long the brokers may hold the fetches of one poll that finds nothing.
@@ -57,10 +59,11 @@ pub struct ConsumeArgs {
     /// Cut each key and value to this size, such as 1K
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     max_bytes: Option<u64>,
-    /// Decode Avro, Protobuf and JSON Schema with this schema registry. The address may have the
-    /// form https://USER:PASSWORD@HOST/PATH
-    #[arg(long, env = "RINGLOG_SCHEMA_REGISTRY", value_name = "URL", hide_env_values = true)]
-    schema_registry: Option<String>,
+    #[command(flatten)]
+    registry: RegistryArgs,
+    /// Do not decode Avro, Protobuf and JSON Schema
+    #[arg(long)]
+    raw: bool,
     /// What to print of each message, separated by tabs
     #[arg(long, value_name = "FIELDS", value_delimiter = ',', default_value = "value")]
     print: Vec<Field>,
@@ -86,7 +89,8 @@ struct Printer<'a> {
     args: &'a ConsumeArgs,
     out: BufWriter<StdoutLock<'static>>,
     is_terminal: bool,
-    decoder: Option<Decoder>,
+    decoder: Option<Decoder<'static>>,
+    has_warned_of_schema: bool,
     /// How many messages of aborted transactions went into a pipe or a file without a mark.
     unmarked: u64,
     /// How many more messages may be printed.
@@ -105,7 +109,7 @@ impl Printer<'_> {
             }
             None => {
                 if let Some(decoder) = &self.decoder {
-                    decoder.decode(&mut message);
+                    decoder.decode(self.args.topic.get(), &mut message);
                 }
                 self.failure = self.write(&message).err();
                 self.left -= 1;
@@ -163,7 +167,15 @@ impl Printer<'_> {
     /// escapes in text, and hex in place of binary data.
     fn write_payload(&mut self, payload: &Option<Payload>) -> io::Result<()> {
         let Some(payload) = payload else { return write!(self.out, "{NULL}") };
-        if payload.decoded.is_none() && !self.is_terminal {
+        // Other binary data can begin like a schema id, and must pass unchanged.
+        let is_exact = match &payload.decoded {
+            Some(decoded) => decoded.is_err() && self.args.registry.url().is_none(),
+            None => true,
+        };
+        if is_exact && !self.is_terminal {
+            if let Some(Err(why)) = &payload.decoded {
+                self.warn_of_schema(why);
+            }
             return self.out.write_all(&payload.bytes);
         }
         match (payload.readable(), &payload.decoded) {
@@ -173,6 +185,12 @@ impl Printer<'_> {
                 write!(self.out, "0x{} ({})", payload.hex(), printable(&why.0))
             }
             (None, _) => write!(self.out, "0x{}", payload.hex()),
+        }
+    }
+
+    fn warn_of_schema(&mut self, why: &Undecodable) {
+        if !std::mem::replace(&mut self.has_warned_of_schema, true) {
+            warn(&format!("some data is not decoded: {why}. With --raw, the command does not try"));
         }
     }
 
@@ -193,12 +211,12 @@ impl Printer<'_> {
 /// # Errors
 /// The topic cannot be read, some of its messages cannot, or the output cannot be written.
 pub fn run(args: &ConsumeArgs) -> Result<()> {
-    let url = args.schema_registry.as_deref().filter(|url| !url.is_empty());
-    let checked = url.map_or(Ok(()), web::check_url);
-    checked.map_err(|why| Error::invalid(format!("--schema-registry: {why}")))?;
+    let brokers = args.connect.bootstrap()?;
+    let registry = args.registry.client(&brokers.clone().with_timeout(DECODE_TIMEOUT))?;
     let mut printer = Printer {
         args,
-        decoder: url.map(Decoder::new),
+        decoder: (!args.raw).then(|| Decoder::new(Workers::default(), Schemas(registry))),
+        has_warned_of_schema: false,
         unmarked: 0,
         out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
         is_terminal: io::stdout().is_terminal(),
@@ -206,7 +224,7 @@ pub fn run(args: &ConsumeArgs) -> Result<()> {
         gaps: 0,
         failure: None,
     };
-    let done = read(args, &mut printer);
+    let done = read(args, &brokers, &mut printer);
     printer.flush();
     if printer.unmarked > 0 {
         let messages = counted(printer.unmarked as i64, "message", "messages");
@@ -223,8 +241,8 @@ pub fn run(args: &ConsumeArgs) -> Result<()> {
     }
 }
 
-fn read(args: &ConsumeArgs, printer: &mut Printer<'_>) -> Result<()> {
-    let admin = &mut args.connect.admin()?;
+fn read(args: &ConsumeArgs, brokers: &Bootstrap, printer: &mut Printer<'_>) -> Result<()> {
+    let admin = &mut Admin::connect(brokers)?;
     let start = args.offset.map(Start::Offset).or(args.since.map(Start::Time));
     let mut options = ReadOptions {
         topic: args.topic.get().into(),

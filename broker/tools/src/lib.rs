@@ -4,7 +4,8 @@
 //! runs one. [`log`] reads a data directory, and [`restore`] rebuilds one from the bucket. [`acl`],
 //! [`user`] and [`quota`] manage what clients may do, and the console shares their functions.
 //! [`settings`] shows and changes settings and log levels, and [`transaction`] ends hanging
-//! transactions. [`kafka_script`] stands in for Kafka's scripts in the container image.
+//! transactions. [`kafka_script`] stands in for Kafka's scripts in the container image. [`schema`]
+//! manages a schema registry through the client in [`registry`].
 //!
 //! Invariant: a command prints only its result on standard output. A failure gives the exit code of
 //! its kind ([`output::report`]) and one sentence that says what to do.
@@ -14,6 +15,7 @@ pub mod acl;
 pub mod cluster;
 pub mod connect;
 pub mod consume;
+mod encoding;
 pub mod group;
 pub mod kafka_script;
 mod line;
@@ -24,7 +26,9 @@ pub mod output;
 pub mod probe;
 pub mod produce;
 pub mod quota;
+pub mod registry;
 pub mod restore;
+pub mod schema;
 pub mod settings;
 pub mod table;
 pub mod time;

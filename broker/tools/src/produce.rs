@@ -10,6 +10,7 @@ use ringlog_wire::batch::Compression;
 use ringlog_wire::frame::FRAME_BYTES_MAX;
 
 use crate::connect::ConnectArgs;
+use crate::encoding::{Encoders, EncodingArgs};
 use crate::line::Line;
 use crate::names::TopicName;
 use crate::output::{json_line, say, warn};
@@ -46,6 +47,8 @@ pub struct ProduceArgs {
     /// How standard input is divided into messages
     #[arg(long, value_name = "FORMAT", default_value = "lines")]
     input: Input,
+    #[command(flatten)]
+    encoding: EncodingArgs,
     /// How the batches are compressed
     #[arg(long, value_name = "CODEC", default_value = "none")]
     compression: Codec,
@@ -81,7 +84,12 @@ fn header(text: &str) -> anyhow::Result<(String, String)> {
 
 impl ProduceArgs {
     /// Reads the next message, or `None` at the end of the input.
-    fn read(&self, input: &mut impl BufRead, is_first: bool) -> Result<Option<NewMessage>> {
+    fn read(
+        &self,
+        input: &mut impl BufRead,
+        encoders: &Encoders,
+        is_first: bool,
+    ) -> Result<Option<NewMessage>> {
         let mut input = input.take(LINE_BYTES_MAX);
         let mut bytes = Vec::new();
         let count = match self.input {
@@ -110,7 +118,7 @@ impl ProduceArgs {
         message.key = self.key.clone().map(String::into_bytes).or(message.key);
         let headers = self.header.iter().cloned();
         message.headers.extend(headers.map(|(name, value)| (name, Some(value.into_bytes()))));
-        Ok(Some(message))
+        encoders.encode(message).map(Some)
     }
 }
 
@@ -119,7 +127,9 @@ impl ProduceArgs {
 /// # Errors
 /// A line is malformed, or a message cannot be written.
 pub fn run(args: &ProduceArgs) -> Result<()> {
-    let admin = &mut args.connect.admin()?;
+    let brokers = args.connect.bootstrap()?;
+    let admin = &mut Admin::connect(&brokers)?;
+    let encoders = Encoders::new(&args.encoding, &brokers)?;
     let compression = match args.compression {
         Codec::None => Compression::None,
         Codec::Gzip => Compression::Gzip,
@@ -132,7 +142,7 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
         warn("type the messages, and press Ctrl-D at the end");
     }
     let mut count = 0;
-    let done = write(args, admin, &mut producer, &mut count);
+    let done = write(args, &encoders, admin, &mut producer, &mut count);
     if !args.json && (done.is_ok() || count > 0) {
         let plural = if count == 1 { "" } else { "s" };
         say(&format!("wrote {count} message{plural} to topic {}", args.topic.get()));
@@ -142,6 +152,7 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
 
 fn write(
     args: &ProduceArgs,
+    encoders: &Encoders,
     admin: &mut Admin,
     producer: &mut Producer,
     count: &mut usize,
@@ -151,7 +162,7 @@ fn write(
     let mut chunk_bytes = 0;
     loop {
         let number = *count + chunk.len() + 1;
-        let next = args.read(&mut input, number == 1).map(|message| {
+        let next = args.read(&mut input, encoders, number == 1).map(|message| {
             chunk_bytes += message.as_ref().map_or(0, NewMessage::size);
             message.map(|message| chunk.push(message)).is_some()
         });

@@ -25,6 +25,8 @@ messages! {
         endpoint_type: i8 => 1+, default ENDPOINTS_BROKERS;
         /// Whether to list fenced brokers too.
         include_fenced_brokers: bool => 2+;
+        /// Ringlog's own: whether to describe the answering broker's HTTP port.
+        include_http: bool => 0+ ignorable, tag 10050;
     }
 
     /// The cluster's id, controller and brokers.
@@ -45,6 +47,10 @@ messages! {
         brokers: Vec<DescribeClusterBroker> => 0+;
         /// The client's authorized operations on the cluster, as a bit set.
         cluster_authorized_operations: i32 => 0+, default OPERATIONS_UNKNOWN;
+        /// Ringlog's own: the `IP:PORT` to which the broker's HTTP port is bound, if it has one.
+        http_address: String => 0+ ignorable, tag 10050;
+        /// Ringlog's own: whether that port has TLS.
+        http_has_tls: bool => 0+ ignorable, tag 10051;
     }
 
     /// A node.

@@ -125,6 +125,17 @@ impl Credentials {
         is_user.then_some((&self.user, &self.secret))
     }
 
+    /// The same login as the value of HTTP's `Authorization` header. A delegation token has none.
+    pub fn http_authorization(&self) -> Option<Secret> {
+        let secret = self.secret.expose();
+        let value = if self.mechanism == Mechanism::OAuthBearer {
+            format!("Bearer {secret}")
+        } else {
+            format!("Basic {}", STANDARD.encode(format!("{}:{secret}", self.user)))
+        };
+        (!self.is_delegation_token).then(|| value.into())
+    }
+
     fn salted_password(&self, hash: Hash, salt: Vec<u8>, iterations: u32) -> Vec<u8> {
         let last = || self.salted.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(same) =

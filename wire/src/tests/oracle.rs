@@ -37,6 +37,9 @@ const OWN: &[&str] = &[
     "coordinators",
     "findings",
     "hanging",
+    "include_http",
+    "http_address",
+    "http_has_tls",
 ];
 
 fn check<Ours, Theirs>(version: i16)
@@ -136,6 +139,20 @@ fn list_partition_reassignments_agrees() {
 }
 
 #[test]
+fn describe_cluster_agrees() {
+    use describe_cluster::*;
+    for version in API.versions() {
+        check_with::<DescribeClusterRequest, theirs::DescribeClusterRequest>(version, |it| {
+            it.include_http = false;
+        });
+        check_with::<DescribeClusterResponse, theirs::DescribeClusterResponse>(version, |it| {
+            it.http_address.clear();
+            it.http_has_tls = false;
+        });
+    }
+}
+
+#[test]
 fn describe_producers_agrees() {
     use describe_producers::*;
     check::<DescribeProducersRequest, theirs::DescribeProducersRequest>(0);
@@ -221,8 +238,6 @@ apis! {
         IncrementalAlterConfigsResponse incremental_alter_configs::API.versions();
     list_config_resources_agrees: list_config_resources ListConfigResourcesRequest
         ListConfigResourcesResponse list_config_resources::API.versions();
-    describe_cluster_agrees: describe_cluster DescribeClusterRequest DescribeClusterResponse
-        describe_cluster::API.versions();
     create_partitions_agrees: create_partitions CreatePartitionsRequest CreatePartitionsResponse
         create_partitions::API.versions();
     describe_topic_partitions_agrees: describe_topic_partitions

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use regex::bytes::{Regex, RegexBuilder};
 use ringlog_client::{Admin, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Start};
 use ringlog_metrics::clocks::Clocks;
-use ringlog_schemas::Decoder;
+use ringlog_schemas::{Decoder, names_schema};
 use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
@@ -68,7 +68,7 @@ pub(super) struct Found {
 
 /// One search in progress.
 struct Scan<'a> {
-    decoder: Option<&'a Decoder>,
+    decoder: &'a Decoder<'a>,
     topic: String,
     filter: Option<Regex>,
     wants_newest: bool,
@@ -87,7 +87,7 @@ struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    fn new(search: &Search, clocks: Clocks, decoder: Option<&'a Decoder>) -> Result<Self, Problem> {
+    fn new(search: &Search, clocks: Clocks, decoder: &'a Decoder<'a>) -> Result<Self, Problem> {
         let too_long = || Problem::invalid("The text of the filter is too long.");
         let filter = match search.text.len() {
             0 => None,
@@ -121,10 +121,8 @@ impl<'a> Scan<'a> {
     /// Decodes a message, unless the time of the search is up. One fetch can bring thousands of
     /// messages, and each may need its own schema.
     fn decode(&mut self, message: &mut Message) {
-        if let Some(decoder) = self.decoder
-            && (self.clocks.now)() < self.until + SCAN_TIME_MAX
-        {
-            decoder.decode(message);
+        if (self.clocks.now)() < self.until + SCAN_TIME_MAX {
+            self.decoder.decode(&self.topic, message);
         }
     }
 
@@ -156,7 +154,7 @@ impl<'a> Scan<'a> {
 
     /// Without a filter, only the messages of the final page are decoded, so they keep their bytes.
     fn kept_form(&self, message: Message) -> Message {
-        if self.decoder.is_some() && self.filter.is_none() { message } else { preview(message) }
+        if self.filter.is_none() && names_schema(&message) { message } else { preview(message) }
     }
 
     fn into_page(mut self) -> Vec<Message> {
@@ -178,8 +176,6 @@ impl<'a> Scan<'a> {
         next: &mut Offsets,
         ends: &Offsets,
     ) -> Result<bool, Error> {
-        let needs_more = self.filter.is_some() || self.decoder.is_some();
-        let bytes_max = if needs_more { SEARCHED_BYTES } else { PREVIEW_BYTES };
         let end_of = |partition: &i32| ends.get(partition).copied().unwrap_or_default();
         let mut is_first = true;
         loop {
@@ -192,8 +188,12 @@ impl<'a> Scan<'a> {
             }
             let partitions = open.keys().copied().collect();
             let start = Start::Offsets(open);
-            let options =
-                ReadOptions { partitions, start, bytes_max, ..ReadOptions::new(&self.topic) };
+            let options = ReadOptions {
+                partitions,
+                start,
+                bytes_max: SEARCHED_BYTES,
+                ..ReadOptions::new(&self.topic)
+            };
             let mut consumer = Consumer::open(admin, &options)?;
             consumer.poll(admin, Duration::ZERO, &mut |message| {
                 if message.offset < end_of(&message.partition) {
@@ -263,7 +263,7 @@ pub(super) fn search(
     admin: &mut Admin,
     search: Search,
     clocks: Clocks,
-    decoder: Option<&Decoder>,
+    decoder: &Decoder<'_>,
 ) -> Result<Found, Problem> {
     let mut scan = Scan::new(&search, clocks, decoder)?;
     let Search { topic, partitions, start, after, .. } = search;

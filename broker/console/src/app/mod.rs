@@ -11,7 +11,6 @@
 
 mod assets;
 mod clients;
-mod guard;
 mod history;
 mod messages;
 mod operations;
@@ -22,7 +21,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use http_body_util::{BodyExt, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
 use hyper::{HeaderMap, Method, Request, StatusCode};
@@ -39,16 +37,15 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use self::clients::{Clients, RefreshLimiter};
-pub(super) use self::guard::check_browser;
 use self::history::Sampler;
 use self::operations::{Call, Node};
 use self::problem::{Problem, parse};
-pub(super) use self::sessions::source;
 use self::sessions::{LoginForm, Requests, Sessions, User};
+use crate::body::read_body;
 use crate::lock::lock;
-use crate::reply;
 use crate::reply::{JSON, Reply, reply};
 use crate::shards::{Endpoint, Endpoints};
+use crate::{guard, registry, reply};
 
 /// The most threads that wait for Kafka responses.
 pub(super) const THREADS_MAX: usize = 4;
@@ -58,8 +55,6 @@ const LOGINS_MAX: usize = 2;
 const LOGIN_BYTES_MAX: usize = 32 << 10;
 /// The largest body of another request, in bytes. It holds a message of Kafka's default limit.
 const BODY_BYTES_MAX: usize = 2 << 20;
-/// The longest time that a request's body may take to arrive.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the shards are sampled, and old sessions and connections are ended.
 const TICK: Duration = Duration::from_secs(5);
 
@@ -69,19 +64,17 @@ const HAS_HOSTS: &str = "Some ACLs name a host, and they would apply to this bro
                          place of the browser's. To accept that, start the broker with --console \
                          login (RINGLOG_CONSOLE=login).";
 
-/// An extension of a request. The console calls it when the request's body has arrived.
-#[derive(Clone)]
-pub(super) struct OnBody(pub Arc<dyn Fn() + Send + Sync>);
-
 pub(super) struct Console {
     config: ConsoleConfig,
     mechanisms: Vec<Mechanism>,
     /// Browsers do not keep cookies apart by port, so the name has the node's id and port.
     cookie_name: String,
     has_tls: bool,
+    has_authorizer: bool,
     clocks: Clocks,
     node: Node,
     endpoints: Endpoints,
+    registry: Arc<registry::Service>,
     /// The last answer of `/health`, which all tabs share for one [`TICK`].
     health: Mutex<Option<(Instant, Bytes)>>,
     /// Absent if the console is closed.
@@ -104,6 +97,7 @@ impl Console {
         clocks: Clocks,
         status: &Arc<SharedStatus>,
         endpoints: &Endpoints,
+        registry: &Arc<registry::Service>,
         remote: Arc<OnceLock<Remote<Query>>>,
     ) -> Arc<Console> {
         let listener = match config.console.access {
@@ -116,9 +110,11 @@ impl Console {
             mechanisms: logins.map(|it| it.mechanisms.clone()).unwrap_or_default(),
             cookie_name: format!("ringlog_{}_{}", config.node_id, listen.address.port()),
             has_tls: listen.has_tls,
+            has_authorizer: config.authorizer.is_some(),
             clocks,
             node: Node::new(config, clocks, status),
             endpoints: endpoints.clone(),
+            registry: registry.clone(),
             health: Mutex::default(),
             clients: listener.map(|listener| Clients::new(config, listener, clocks)),
             sessions: Mutex::default(),
@@ -183,7 +179,9 @@ impl Console {
         request: Request<Incoming>,
         peer: IpAddr,
     ) -> Result<Reply, Problem> {
-        guard::check_site(request.headers())?;
+        if !guard::is_from_console(request.headers()) {
+            return Err(Problem::other_site());
+        }
         let is_post = request.method() == Method::POST;
         let name = &request.uri().path()[5..];
         let access = self.access(request.headers());
@@ -215,11 +213,17 @@ impl Console {
             ConsoleAccess::Open(_) if guard::is_proxied(headers) => {
                 ConsoleAccess::Closed(HAS_PROXY)
             }
-            ConsoleAccess::Login(_) if self.node.status.lock().has_acls_with_hosts => {
+            ConsoleAccess::Login(_) if self.has_acls_with_hosts() => {
                 ConsoleAccess::Closed(HAS_HOSTS)
             }
             access => access,
         }
+    }
+
+    /// Whether the broker enforces an ACL that applies only to some client addresses.
+    fn has_acls_with_hosts(&self) -> bool {
+        let image = self.node.status.lock().image.clone();
+        self.has_authorizer && image.is_some_and(|it| it.acls.has_hosts())
     }
 
     /// The user who has sent a request with these headers.
@@ -291,7 +295,9 @@ impl Console {
         let form: LoginForm = parse(&read_body(request, LOGIN_BYTES_MAX).await?)?;
         let user = Arc::new(form.into_user(&self.mechanisms)?);
         let permit = self.logins.clone().try_acquire_owned().map_err(|_| Problem::busy())?;
-        self.change_sessions(|sessions, now| sessions.count_attempt(peer, now))?;
+        if !self.change_sessions(|sessions, now| sessions.attempts.try_begin(peer, now)) {
+            return Err(Problem::too_many_logins());
+        }
         let console = self.clone();
         let candidate = user.clone();
         let checked = spawn_blocking(move || {
@@ -341,7 +347,9 @@ impl Console {
             let _held = (refresh, permit);
             let node = &console.node;
             let name = user.name.as_str();
-            let call = Call { query: &query, body: &body, health, node, user: name, peer };
+            let registry = console.registry.session(user.credentials.as_ref(), peer);
+            let call =
+                Call { query: &query, body: &body, health, node, user: name, peer, registry };
             let answer = console.clients()?.with(&user, |admin| (operation.run)(admin, &call));
             let has_failed = |kind| answer.as_ref().is_err_and(|problem| problem.is(kind));
             if has_failed(ErrorKind::LoginFailed) {
@@ -365,20 +373,5 @@ impl Console {
             }
         };
         serde_json::from_slice(&body).unwrap_or_default()
-    }
-}
-
-async fn read_body(request: Request<Incoming>, bytes_max: usize) -> Result<Bytes, Problem> {
-    let on_body = request.extensions().get::<OnBody>().cloned();
-    let body = Limited::new(request.into_body(), bytes_max).collect();
-    match tokio::time::timeout(BODY_TIMEOUT, body).await {
-        Ok(Ok(body)) => {
-            if let Some(OnBody(call)) = &on_body {
-                call();
-            }
-            Ok(body.to_bytes())
-        }
-        Ok(Err(_)) => Err(Problem::too_large(bytes_max)),
-        Err(_) => Err(Problem::invalid("The request has not arrived in time.")),
     }
 }

@@ -2,6 +2,7 @@
 //! as the user, so the cluster checks the user's rights.
 
 mod access;
+mod schemas;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,8 +18,9 @@ use ringlog_client::{
 use ringlog_config::Config;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::{Election, SharedStatus};
-use ringlog_schemas::Decoder;
+use ringlog_schemas::{Decoder, Workers};
 use ringlog_tools::acl::Acl;
+use ringlog_tools::registry::{DECODE_TIMEOUT, Rest, Schemas};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -65,12 +67,7 @@ static OPERATIONS: &[Operation] = &[
     post("topic/delete", delete_topic),
     // This changes nothing, but the offsets of 10,000 partitions do not fit into an address.
     post("messages", |admin, call| {
-        json(messages::search(
-            admin,
-            parse(call.body)?,
-            call.node.clocks,
-            call.node.decoder.as_ref(),
-        )?)
+        json(messages::search(admin, parse(call.body)?, call.node.clocks, &call.decoder())?)
     }),
     get("message", message),
     post("produce", produce),
@@ -79,6 +76,9 @@ static OPERATIONS: &[Operation] = &[
     post("group/plan", plan_reset),
     post("group/reset", reset_group),
     post("group/delete", delete_group),
+    get("subjects", schemas::subjects),
+    get("subject", schemas::subject),
+    get("subject/version", schemas::version),
     get("settings", settings),
     post("settings/change", change_settings),
     get("transactions", |admin, _| json(admin.open_transactions(None)?)),
@@ -106,11 +106,20 @@ pub(super) struct Node {
     log_dirs: Vec<PathBuf>,
     started_ms: i64,
     clocks: Clocks,
-    decoder: Option<Decoder>,
+    /// The registry has other workers, so that decoding cannot delay a registration.
+    workers: Workers,
+    /// The decoder for `--schema-registry`, which all users share.
+    outside_decoder: Option<Arc<Decoder<'static>>>,
 }
 
 impl Node {
     pub fn new(config: &Config, clocks: Clocks, status: &Arc<SharedStatus>) -> Node {
+        let workers = Workers::default();
+        let outside_decoder = config.console.schema_registry.as_ref().map(|url| {
+            let registry = Rest::at(url.expose(), None, DECODE_TIMEOUT);
+            let registry = registry.expect("the configuration has checked the address");
+            Arc::new(Decoder::new(workers.clone(), Schemas(registry)))
+        });
         Node {
             id: config.node_id,
             status: status.clone(),
@@ -118,7 +127,8 @@ impl Node {
             log_dirs: config.log_dirs.clone(),
             started_ms: (clocks.wall_ms)(),
             clocks,
-            decoder: config.console.schema_registry.as_ref().map(|url| Decoder::new(url.expose())),
+            workers,
+            outside_decoder,
         }
     }
 }
@@ -132,6 +142,8 @@ pub(super) struct Call<'a> {
     pub node: &'a Node,
     pub user: &'a str,
     pub peer: IpAddr,
+    /// The built-in schema registry, with the user's rights.
+    pub registry: crate::registry::Session<'a>,
 }
 
 impl Call<'_> {
@@ -139,6 +151,13 @@ impl Call<'_> {
         let found = form_urlencoded::parse(self.query.as_bytes()).find(|(key, _)| key == name);
         let value = found.and_then(|(_, value)| value.parse().ok());
         value.ok_or_else(|| Problem::invalid(format!("The request lacks a valid {name}.")))
+    }
+
+    fn decoder(&self) -> Arc<Decoder<'_>> {
+        match &self.node.outside_decoder {
+            Some(decoder) => decoder.clone(),
+            None => Arc::new(Decoder::new(self.node.workers.clone(), Schemas(self.registry))),
+        }
     }
 
     /// Logs a change that the cluster has accepted. The broker sees only its own address.
@@ -280,9 +299,7 @@ fn message(admin: &mut Admin, call: &Call<'_>) -> Answer {
     let topic: String = call.parameter("topic")?;
     let mut message =
         messages::one(admin, &topic, call.parameter("partition")?, call.parameter("offset")?)?;
-    if let Some(decoder) = &call.node.decoder {
-        decoder.decode(&mut message);
-    }
+    call.decoder().decode(&topic, &mut message);
     json(message)
 }
 

@@ -5,6 +5,8 @@ use ringlog_client::{Error, ErrorKind};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use crate::attempts::TOO_MANY_LOGINS;
+use crate::body::BodyError;
 use crate::reply::{JSON, Reply, reply};
 
 #[derive(Debug)]
@@ -29,13 +31,7 @@ impl Problem {
     }
 
     pub fn too_many_logins() -> Problem {
-        let message = "Too many logins have failed. Try again in a minute.";
-        Problem::rejected(StatusCode::TOO_MANY_REQUESTS, message)
-    }
-
-    pub fn too_large(bytes_max: usize) -> Problem {
-        let message = format!("The request is incomplete or larger than {} KiB.", bytes_max >> 10);
-        Problem::rejected(StatusCode::PAYLOAD_TOO_LARGE, message)
+        Problem::rejected(StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LOGINS)
     }
 
     pub fn needs_login() -> Problem {
@@ -68,6 +64,16 @@ impl From<Error> for Problem {
             ErrorKind::Other => StatusCode::BAD_GATEWAY,
         };
         Problem { status, kind: Some(kind), message }
+    }
+}
+
+impl From<BodyError> for Problem {
+    fn from(error: BodyError) -> Problem {
+        let message = error.to_string();
+        match error {
+            BodyError::TooLarge { .. } => Problem::rejected(StatusCode::PAYLOAD_TOO_LARGE, message),
+            BodyError::Late => Problem::invalid(message),
+        }
     }
 }
 

@@ -3,8 +3,7 @@
 //! Invariants: credentials stay in memory only, and only as long as their session. There are at
 //! most [`SESSIONS_MAX`] sessions, and a user who opens too many loses only their own.
 
-use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -15,6 +14,7 @@ use ringlog_wire::sasl::{Mechanism, Secret};
 use serde::Deserialize;
 
 use super::problem::Problem;
+use crate::attempts::Attempts;
 
 /// The most sessions. Each holds a login of at most 32 KiB.
 const SESSIONS_MAX: usize = 128;
@@ -22,11 +22,6 @@ const SESSIONS_MAX: usize = 128;
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 /// A session ends this long after its login.
 const AGE_MAX: Duration = Duration::from_secs(12 * 3600);
-/// The most logins from one address that may fail within [`ATTEMPTS_KEPT`].
-const ATTEMPTS_MAX: u32 = 10;
-const ATTEMPTS_KEPT: Duration = Duration::from_secs(60);
-/// The most addresses whose failures are counted. Further addresses have to wait.
-const ADDRESSES_MAX: usize = 4096;
 /// The most requests that may run or wait for a thread. It is well below the port's limit of
 /// connections, so that a probe never replaces a connection that waits for its answer.
 const REQUESTS_MAX: usize = 16;
@@ -113,12 +108,6 @@ impl Requests {
     }
 }
 
-/// The recent logins from one address that have not succeeded.
-struct Attempts {
-    since: Instant,
-    count: u32,
-}
-
 struct Session {
     user: Arc<User>,
     begun: Instant,
@@ -128,15 +117,7 @@ struct Session {
 #[derive(Default)]
 pub(super) struct Sessions {
     sessions: Vec<Session>,
-    attempts: HashMap<IpAddr, Attempts>,
-}
-
-/// The address under which a client is counted. One machine can use a whole IPv6 network.
-pub(crate) fn source(peer: IpAddr) -> IpAddr {
-    match peer.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        address => address,
-    }
+    pub attempts: Attempts,
 }
 
 impl Sessions {
@@ -144,25 +125,9 @@ impl Sessions {
         self.sessions.len()
     }
 
-    /// Counts a login as failed until [`Sessions::begin`] says otherwise, or refuses it.
-    pub fn count_attempt(&mut self, peer: IpAddr, now: Instant) -> Result<(), Problem> {
-        if self.attempts.len() >= ADDRESSES_MAX && !self.attempts.contains_key(&source(peer)) {
-            return Err(Problem::too_many_logins());
-        }
-        let Attempts { count, .. } =
-            self.attempts.entry(source(peer)).or_insert(Attempts { since: now, count: 0 });
-        if *count >= ATTEMPTS_MAX {
-            return Err(Problem::too_many_logins());
-        }
-        *count += 1;
-        Ok(())
-    }
-
     /// Begins the session of a user whose login from `peer` has succeeded.
     pub fn begin(&mut self, user: Arc<User>, peer: IpAddr, now: Instant) {
-        if let Some(Attempts { count, .. }) = self.attempts.get_mut(&source(peer)) {
-            *count = count.saturating_sub(1);
-        }
+        self.attempts.succeeded(peer);
         self.sessions.push(Session { user, begun: now, used: now });
         if self.sessions.len() > SESSIONS_MAX {
             let all = &self.sessions;
@@ -188,13 +153,15 @@ impl Sessions {
     /// Ends the sessions that are too old, and forgets old failures.
     pub fn expire(&mut self, now: Instant) {
         self.sessions.retain(|it| now < it.used + IDLE_MAX && now < it.begun + AGE_MAX);
-        self.attempts.retain(|_, it| now < it.since + ATTEMPTS_KEPT);
+        self.attempts.expire(now);
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test needs one instant to count from")]
 mod tests {
+    use std::net::Ipv6Addr;
+
     use super::*;
 
     const PEER: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
@@ -228,17 +195,5 @@ mod tests {
             assert_eq!(sessions.find("b", now).is_some(), minutes < 720);
             assert_eq!(sessions.count() == 2, minutes < 60);
         }
-    }
-
-    #[test]
-    fn a_network_may_fail_again_after_a_minute() {
-        let mut sessions = Sessions::default();
-        let now = Instant::now();
-        let from = |host| Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, host).into();
-        let allowed = (0..99).filter(|host| sessions.count_attempt(from(*host), now).is_ok());
-        assert_eq!(allowed.count(), ATTEMPTS_MAX as usize);
-        assert!(sessions.count_attempt([10, 0, 0, 1].into(), now).is_ok());
-        sessions.expire(now + ATTEMPTS_KEPT);
-        assert!(sessions.count_attempt(PEER, now).is_ok());
     }
 }

@@ -17,16 +17,23 @@ function isJson(text) {
   }
 }
 
-/** Works on the text and not on the parsed value, which would round large numbers. */
-function indented(tokens) {
+const coloured = (kind, text) => html`<span class="json-${kind}">${text}</span>`;
+
+/**
+ * The pieces of a text, with indentation if it is JSON. `mark` makes the piece of a name or a
+ * value. This works on the text and not on the parsed value, which would round large numbers.
+ */
+export function formatted(text, mark = coloured) {
+  const tokens = isJson(text) && text.match(TOKEN);
+  if (!tokens || (mark === coloured && tokens.length > TOKENS_MAX)) return [text];
   let depth = 0;
   const newLine = (step) => `\n${'  '.repeat(Math.min((depth += step), INDENT_MAX))}`;
   return tokens.map((token) => {
     if (token === '{' || token === '[') return token + newLine(1);
     if (token === '}' || token === ']') return newLine(-1) + token;
     if (token === ',') return token + newLine(0);
-    if (token.endsWith(':')) return html`<span class="json-name">${`${token} `}</span>`;
-    return html`<span class="json-${token[0] === '"' ? 'text' : 'value'}">${token.trim()}</span>`;
+    if (token.endsWith(':')) return mark('name', `${token} `);
+    return mark(token[0] === '"' ? 'text' : 'value', token.trim());
   });
 }
 
@@ -50,10 +57,8 @@ export function Preview({ of }) {
 
 export function Payload({ title, of }) {
   if (!of) return null;
-  const tokens = of.text != null && isJson(of.text) && of.text.match(TOKEN);
-  const kind = of.schema ?? (tokens ? 'JSON' : of.text == null ? 'binary' : 'text');
-  const isColoured = tokens && tokens.length <= TOKENS_MAX;
-  const body = isColoured ? indented(tokens) : of.text ?? hexDump(of.hex);
+  const kind = of.schema ?? (of.text == null ? 'binary' : isJson(of.text) ? 'JSON' : 'text');
+  const body = of.text == null ? hexDump(of.hex) : formatted(of.text);
   const isCut = of.is_cut || (of.text == null && of.size > HEX_BYTES_MAX);
   const facts = `${kind}, ${bytes(of.size)}${isCut ? '. Only the beginning is shown.' : ''}`;
   return html`

@@ -91,7 +91,7 @@ impl Rights<'_> {
     /// The [`Operation::bit`] of all that the client may do on `resource`.
     pub fn operations(&self, resource: Resource<'_>) -> i32 {
         use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-        if self.authorizer.is_super_user(self.principal) {
+        if self.authorizer.is_super_user(self.principal) || *self.principal == Principal::OWN_NODE {
             return !0;
         }
         let Found { is_protected, mut allowed, denied } =

@@ -201,3 +201,16 @@ fn a_filter_selects_patterns_by_their_type_or_by_what_they_cover() {
         assert_eq!(found, expected, "{pattern_type_filter} {name:?}");
     }
 }
+
+#[test]
+fn no_user_and_no_token_has_the_rights_of_the_own_node() {
+    let authorizer = &Authorizer::default();
+    let acls = &Acls::default();
+    let host = [127, 0, 0, 1].into();
+    let token = Principal { is_token: true, ..Principal::OWN_NODE };
+    let principals = [Principal::OWN_NODE, Principal::user("node"), token];
+    let allowed = principals.each_ref().map(|principal| {
+        Rights { authorizer, acls, principal, host }.allows(Operation::Read, Resource::topic("a"))
+    });
+    assert_eq!(allowed, [true, false, false]);
+}

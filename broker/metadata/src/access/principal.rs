@@ -8,7 +8,7 @@ use ringlog_wire::codec::{Reader, Writer};
 /// Kafka's `KafkaPrincipal`. ACLs name it as `KIND:NAME`, for example `User:alice`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {
-    /// Always `User`, unless an Apache broker with a plugin has forwarded the request.
+    /// `User` for clients, unless an Apache broker with a plugin has forwarded the request.
     pub kind: Cow<'static, str>,
     /// The name from the SASL login or from the client's certificate.
     pub name: Cow<'static, str>,
@@ -23,6 +23,11 @@ impl Principal {
         name: Cow::Borrowed("ANONYMOUS"),
         is_token: false,
     };
+
+    /// The principal of a connection from the broker's own process. It has all rights. No login and
+    /// no certificate gives it, because their principals are of the kind `User` or have `is_token`.
+    pub const OWN_NODE: Principal =
+        Principal { kind: Cow::Borrowed("Ringlog"), name: Cow::Borrowed("node"), is_token: false };
 
     /// The user with this name.
     pub fn user(name: impl Into<String>) -> Principal {

@@ -14,11 +14,12 @@ mod pacing;
 mod throttles;
 mod waiting;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
 use ringlog_config::{Config, ListenerId};
 use ringlog_ids::ShardId;
+use ringlog_metadata::access::Principal;
 use ringlog_metrics::Refused;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::snapshot::ConnectionFigures;
@@ -27,7 +28,7 @@ use ringlog_net::fair::Rotation;
 use ringlog_net::input::Input;
 use ringlog_net::session::{Session, Stall};
 use ringlog_shard::buf::{Landing, Slice};
-use ringlog_shard::{CloseReason, ConnId};
+use ringlog_shard::{CloseReason, ConnId, Pipe};
 use rustc_hash::FxHashMap;
 
 use self::census::Census;
@@ -99,6 +100,20 @@ impl Clients {
             self.open(cx, conn);
         }
         true
+    }
+
+    /// Serves a connection from another thread of this process. It counts as one of the first
+    /// listener, but has no TLS and no login, and the limits on connections do not apply to it.
+    pub fn adopt(&mut self, cx: &mut Context<'_>, pipe: Pipe) {
+        if !self.is_ready || cx.world.stopping {
+            return;
+        }
+        let listener = ListenerId(0);
+        let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let mut session = Session::new(peer, listener, cx.core.steady_ms());
+        session.principal = Rc::new(Principal::OWN_NODE);
+        self.census.of(listener).opened += 1;
+        self.sessions.insert(cx.core.adopt(pipe), session);
     }
 
     /// Begins to serve a connection that the rate of new connections has admitted.
@@ -192,7 +207,9 @@ impl Clients {
     /// A connection has ended.
     pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
         if let Some(session) = self.sessions.remove(&conn) {
-            cx.shared.connections.leave(session.peer.ip());
+            if *session.principal != Principal::OWN_NODE {
+                cx.shared.connections.leave(session.peer.ip());
+            }
             cx.counters.connections_closed.all += 1;
             self.census.of(session.listener).closed += 1;
             self.input.left(conn, &session);

@@ -39,6 +39,9 @@ pub struct Publisher {
 impl Publisher {
     /// At startup, records which shard owns each partition of every topic.
     pub fn start(cx: &mut Context<'_>) {
+        if cx.world.shard == ShardId::FIRST {
+            cx.shared.status.lock().image = Some(Arc::clone(&cx.world.image));
+        }
         for topic in Arc::clone(&cx.world.image).topics.values() {
             add_topic(cx, topic, &BTreeSet::new());
         }
@@ -91,8 +94,7 @@ impl Publisher {
             }
             self.change_log.write(delta, cx.world.config_sources());
             record_elections(delta, cx.core.wall_ms(), &cx.shared.status);
-            cx.shared.status.lock().has_acls_with_hosts =
-                cx.shared.config.authorizer.is_some() && delta.new.acls.has_hosts();
+            cx.shared.status.lock().image = Some(Arc::clone(&delta.new));
         }
         self.is_applying = true;
     }

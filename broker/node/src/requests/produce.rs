@@ -34,6 +34,7 @@ use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{TopicPartition, names};
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::waits::Wait;
+use ringlog_partition::condition::Condition;
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::early::{EarlyProducers, RequestedTopic, UnknownPartitions};
 use ringlog_partition::replica::{Acks, Guard, Partition, Role, TopicName, Waiter, WaitsFor};
@@ -342,6 +343,19 @@ fn has_landed_in_place(
             && partition.log.chunk_room() < batch.header().size()
             && partition.log.lands_at(now_ms, batch.header()) == Some(landing.start())
     })
+}
+
+/// Refuses a conditional batch unless the log is as its producer has seen it.
+#[cold]
+fn check_condition(
+    partition: &Partition<LogMemory>,
+    condition: Condition,
+) -> Result<(), ProduceError> {
+    partition.check_epoch(condition.leader_epoch).map_err(|code| ProduceError::new(code, ""))?;
+    if partition.log.end_offset() != condition.end_offset {
+        return Err(ProduceError::new(Condition::UNMET, "The log ends at another offset."));
+    }
+    Ok(())
 }
 
 /// Charges a batch of `bytes` to `account`, or says why the log directory does not take it.
@@ -764,6 +778,10 @@ impl Produces {
             Stage::Checked | Stage::Verified(..) => validate::checked_earlier(records, context),
         };
         let header = *batch.header();
+        // A batch that has to wait passes here again, so the log cannot change before the append.
+        if let Some(condition) = Condition::of(&header) {
+            check_condition(&hosted.partition, condition)?;
+        }
 
         let log_dir = &cx.shared.dirs.open[hosted.dir];
         let space = &mut cx.disk.dirs[hosted.dir].space;

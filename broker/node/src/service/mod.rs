@@ -258,5 +258,6 @@ fn answer_query(cx: &mut Context<'_>, clients: &mut Clients, parts: &mut Parts, 
             let _ = to.send(snapshot::totals(cx));
         }
         Query::Groups(query) => snapshot::answer_about_groups(cx, parts, *query),
+        Query::Connect(pipe) => clients.adopt(cx, pipe),
     }
 }

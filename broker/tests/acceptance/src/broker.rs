@@ -89,7 +89,8 @@ impl<'a> Setup<'a> {
         Prober::start(&[self.address()], vec![self.http_address()], properties)
     }
 
-    fn http_address(&self) -> SocketAddr {
+    /// The address of the HTTP port, unless the arguments set `--http-listen`.
+    pub fn http_address(&self) -> SocketAddr {
         ([127, 0, 0, 1], self.port + PORTS as u16 - 1).into()
     }
 

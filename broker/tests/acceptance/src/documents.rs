@@ -1,4 +1,4 @@
-//! `cargo acceptance documents`: runs every command of the README and of the two guides, and
+//! `cargo acceptance documents`: runs every command of the README and of three guides, and
 //! compares the output with what the pages show.
 //!
 //! The suite reads a page as a person would:
@@ -25,8 +25,12 @@ use std::time::{Duration, Instant};
 use ringlog_testkit::place::Place;
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 
-const PAGES: [&str; 3] =
-    ["README.md", "broker/docs/starting/getting-started.md", "broker/docs/operating/security.md"];
+const PAGES: [&str; 4] = [
+    "README.md",
+    "broker/docs/starting/getting-started.md",
+    "broker/docs/operating/security.md",
+    "broker/docs/starting/schema-registry.md",
+];
 /// The commands that run in the foreground until Ctrl-C, beside `ringlog local`.
 const SERVERS: [&str; 2] = ["cargo run --release", "ringlog"];
 /// Stands in for `cargo` under `--binaries`.

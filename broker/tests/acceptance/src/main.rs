@@ -21,6 +21,8 @@
 //! | `cluster` | runs Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
 //! | `tier` | runs tiered storage against a real S3 server, and compares it with Apache Kafka's |
 //! | `queues` | runs share groups and streams groups with real clients, beside Apache Kafka |
+//! | `registry` | runs the schema registry with Confluent's clients, under faults, and at scale |
+//! | `schema-formats` | compares verdicts on schemas, and data, with the formats' own libraries |
 //! | `year` | plays a year of honest use, sped up; clients may meet only what they meet in Kafka |
 
 #![forbid(unsafe_code)]
@@ -52,7 +54,9 @@ mod promises;
 mod queues;
 mod raw;
 mod record;
+mod registry;
 mod s3;
+mod schema_formats;
 mod soak;
 mod tier;
 mod updates;
@@ -94,6 +98,11 @@ enum Suite {
     Tier(tier::Arguments),
     /// Share groups and streams groups: Kafka's answers, a mixed cluster, kills and speed
     Queues(queues::Arguments),
+    /// The schema registry: Confluent's clients, ids under faults, and 100,000 versions
+    #[command(subcommand)]
+    Registry(registry::Part),
+    /// Compare verdicts on schemas, and decoded and encoded data, with the formats' own libraries
+    SchemaFormats(schema_formats::Arguments),
     /// A year of honest use, sped up: no error, closed connection or stall that Kafka lacks
     Year(year::Arguments),
     /// Run malicious and overloading clients alongside well-behaved ones
@@ -134,6 +143,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Suite::Cluster(experiment) => cluster::run(&place, &experiment),
         Suite::Tier(arguments) => tier::run(&place, &arguments),
         Suite::Queues(arguments) => queues::run(&place, &arguments),
+        Suite::Registry(part) => registry::run(&place, &part),
+        Suite::SchemaFormats(arguments) => schema_formats::run(&place, &arguments),
         Suite::Year(arguments) => year::run(&place, &arguments),
         Suite::Hostile(arguments) => hostile::run(&place, &arguments),
         Suite::ExactlyOnce(arguments) => exactly_once::run(&place, &arguments),

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ureq::http::Response;
+use ureq::http::{Request, Response};
 use ureq::{Agent, Body};
 
 use crate::Failure;
@@ -33,7 +33,21 @@ pub fn query(
 
 /// Sends JSON in a PUT request, and returns the status code and the body.
 pub fn put(to: SocketAddr, path: &str, json: &str) -> Result<(u16, String), Failure> {
-    read(agent().put(format!("http://{to}{path}")).content_type("application/json").send(json)?)
+    send(to, "PUT", path, json)
+}
+
+/// Like [`put`], with any method.
+pub fn send(
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    json: &str,
+) -> Result<(u16, String), Failure> {
+    let request = Request::builder().method(method).uri(format!("http://{to}{path}"));
+    if json.is_empty() {
+        return read(agent().run(request.body(())?)?);
+    }
+    read(agent().run(request.header("Content-Type", "application/json").body(json)?)?)
 }
 
 fn agent() -> Agent {

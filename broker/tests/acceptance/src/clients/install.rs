@@ -72,6 +72,8 @@ impl Python {
     pub const CURRENT: Python = Python("python", "requirements.txt");
     /// A librdkafka whose transactions survive the loss of a group coordinator.
     pub const CLUSTER: Python = Python("python-cluster", "requirements-cluster.txt");
+    /// The serializers of confluent-kafka.
+    const REGISTRY: Python = Python("python-registry", "requirements-registry.txt");
 }
 
 /// Brings the programs of `exactly-once` up to date.
@@ -109,6 +111,37 @@ pub fn year(place: &Place, kafka: &Kafka) -> Result<Vec<String>, Failure> {
     Ok([installer.with_kafka_jars("year", "Year")?, python].concat())
 }
 
+/// Brings the Java program of `schema-formats` up to date, and returns its command.
+pub fn schema_formats(place: &Place) -> Result<Vec<String>, Failure> {
+    let class_path = Installer::new(place, &Kafka::absent()).compiled("schema-formats")?;
+    Ok(JVM.into_iter().chain([class_path.as_str(), "ringlog.Main"]).map(String::from).collect())
+}
+
+/// A program of `registry`, with the version of Confluent's library in it.
+pub struct RegistryClient {
+    pub name: &'static str,
+    pub version: String,
+    pub command: Vec<String>,
+}
+
+/// Brings the programs of `registry` up to date.
+pub fn registry(place: &Place) -> Result<Vec<RegistryClient>, Failure> {
+    let kafka = Kafka::absent();
+    let installer = Installer::new(place, &kafka);
+    let client = |name, made: Made| -> Result<_, Failure> {
+        let (version, command) = made?;
+        Ok(RegistryClient { name, version, command })
+    };
+    Ok(vec![
+        client("Python", installer.python_in(Python::REGISTRY, "confluent-kafka", "registry.py"))?,
+        client(
+            "Go",
+            installer.go_in("registry", "go-registry", &["."], "confluent-kafka-go/v2 v"),
+        )?,
+        client("Node.js", installer.node("registry", "@confluentinc/schemaregistry"))?,
+    ])
+}
+
 /// Builds the franz-go program of `queues`, and returns its path.
 pub fn queue_program(place: &Place) -> Result<String, Failure> {
     let (_, mut command) = Installer::new(place, &Kafka::absent()).go("queue", FRANZ_GO)?;
@@ -131,7 +164,7 @@ const MAKERS: [(&str, Make); 10] = [
     ("confluent-kafka", |installer| installer.python("confluent-kafka", "confluent.py")),
     ("kafka-python", |installer| installer.python("kafka-python", "kafka_python.py")),
     ("aiokafka", |installer| installer.python("aiokafka", "aiokafka_client.py")),
-    ("kafkajs", |installer| installer.kafkajs()),
+    ("kafkajs", |installer| installer.node("kafkajs", "kafkajs")),
     ("franz-go", |installer| installer.go("franz-go", FRANZ_GO)),
     ("sarama", |installer| installer.go("sarama", "github.com/IBM/sarama v")),
     ("java", |installer| installer.java()),
@@ -198,7 +231,8 @@ impl<'a> Installer<'a> {
             process::output_of(Command::new("python3").args(["-m", "venv"]).arg(folder))?;
             let mut pip = Command::new(folder.join("bin/pip"));
             pip.args(["install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:"]);
-            pip.args(["--require-hashes", "--requirement"]).arg(&requirements);
+            // If the file has any hash, pip demands one for every package.
+            pip.arg("--requirement").arg(&requirements);
             process::output_of(&mut pip).map(drop)
         })?;
         let version = version_after(&requirements, &format!("{package}=="))?;
@@ -217,26 +251,31 @@ impl<'a> Installer<'a> {
 
     /// Builds a Go client. The Go clients are in one module and share the package `scenario`.
     fn go(&self, name: &str, module: &str) -> Made {
-        let sources = self.sources.join("go");
+        self.go_in("go", name, &[name, "scenario"], module)
+    }
+
+    /// Builds the first of the `packages` in `folder` as the program `name`.
+    fn go_in(&self, folder: &str, name: &str, packages: &[&str], module: &str) -> Made {
+        let sources = self.sources.join(folder);
         let mut files = vec![sources.join("go.mod"), sources.join("go.sum")];
-        for package in [name, "scenario"] {
+        for package in packages {
             files.extend(files_in(&sources.join(package))?);
         }
         let folder = self.made_from(name, &files, |folder| {
             let mut go = Command::new("go");
             go.args(["build", "-mod=readonly", "-trimpath", "-o"]).arg(folder.join(name));
-            go.arg(format!("./{name}")).current_dir(&sources);
+            go.arg(format!("./{}", packages[0])).current_dir(&sources);
             process::output_of(&mut go).map(drop)
         })?;
         let version = version_after(&sources.join("go.mod"), module)?;
         Ok((version, vec![folder.join(name).display().to_string()]))
     }
 
-    fn kafkajs(&self) -> Made {
-        let sources = self.sources.join("kafkajs");
+    fn node(&self, name: &str, package: &str) -> Made {
+        let sources = self.sources.join(name);
         let names = ["package.json", "package-lock.json"];
         let files = names.map(|name| sources.join(name));
-        let folder = self.made_from("kafkajs", &files, |folder| {
+        let folder = self.made_from(name, &files, |folder| {
             for (name, file) in names.iter().zip(&files) {
                 fs::copy(file, folder.join(name))?;
             }
@@ -245,11 +284,13 @@ impl<'a> Installer<'a> {
             process::output_of(npm.current_dir(folder)).map(drop)
         })?;
         // Node looks for packages next to a program, so copy the program to the packages.
-        for name in ["main.js", "groups.js", "attempts.js"] {
-            fs::copy(sources.join(name), folder.join(name))?;
+        for file in files_in(&sources)? {
+            if file.extension().is_some_and(|it| it == "js") {
+                fs::copy(&file, folder.join(file.strip_prefix(&sources)?))?;
+            }
         }
         let program = folder.join("main.js");
-        let version = version_after(&files[0], "\"kafkajs\": \"")?;
+        let version = version_after(&files[0], &format!("\"{package}\": \""))?;
         Ok((version, vec!["node".to_string(), program.display().to_string()]))
     }
 }

@@ -261,6 +261,11 @@ impl Sandbox {
         process::run("nft", ["delete table bridge faults"]).map(drop)
     }
 
+    /// A broker's disk.
+    pub fn disk(&self, id: u8) -> &Disk {
+        &self.disks[&id]
+    }
+
     /// Blocks all writes to a broker's disk.
     pub fn freeze_disk(&self, id: u8) -> Result<Held, Failure> {
         self.disks[&id].freeze()

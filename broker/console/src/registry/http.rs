@@ -1,0 +1,163 @@
+//! The two ways into the registry: an HTTP request, and a [`Session`] of the console.
+//!
+//! Invariant: no body is read before the login. Large bodies and answers share a budget of memory.
+
+use std::net::IpAddr;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use hyper::body::{Body, Bytes, Incoming};
+use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
+use hyper::{Method, StatusCode};
+use ringlog_config::ConsoleAccess;
+use ringlog_metadata::access::{Principal, Subject};
+use ringlog_registry::{BODY_BYTES_MAX, Code, Error, MEDIA_TYPE, Request};
+use ringlog_wire::sasl::login::Credentials;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::logins::{log_in, unauthorized};
+use super::threads::stopping;
+use super::{Call, Service};
+use crate::body::{BodyError, SMALL_BYTES, read_body};
+use crate::guard;
+use crate::reply::{Reply, reply};
+
+/// For how long a request is tried again while the topic is not available.
+const RETRY_TIME: Duration = Duration::from_secs(10);
+/// The same for the console, which has few threads.
+const CONSOLE_RETRY_TIME: Duration = Duration::from_secs(3);
+
+/// An answer that keeps its part of the budget until it has been sent.
+struct Charged {
+    text: String,
+    _charge: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
+/// What a body of this size takes from a budget.
+fn cost(bytes: usize) -> u32 {
+    u32::try_from(bytes.saturating_sub(SMALL_BYTES)).unwrap_or(u32::MAX)
+}
+
+impl Service {
+    /// Answers a request of the REST API.
+    pub(crate) async fn answer(
+        self: &Arc<Self>,
+        request: hyper::Request<Incoming>,
+        peer: IpAddr,
+    ) -> Reply {
+        self.start();
+        let result = self.try_answer(request, peer).await;
+        let status = result.as_ref().map_or_else(Error::status, |_| 200);
+        match status {
+            200 => self.node.status.lock().registry.answered += 1,
+            500.. => self.node.status.lock().registry.failed += 1,
+            _ => self.node.status.lock().registry.refused += 1,
+        }
+        let status = StatusCode::from_u16(status).expect("each code begins with an HTTP status");
+        let mut reply = reply(status, MEDIA_TYPE, result.unwrap_or_else(|it| it.body().into()));
+        if status == StatusCode::UNAUTHORIZED {
+            let challenge = HeaderValue::from_static("Basic realm=\"Ringlog\"");
+            reply.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+        }
+        reply
+    }
+
+    async fn try_answer(
+        self: &Arc<Self>,
+        request: hyper::Request<Incoming>,
+        peer: IpAddr,
+    ) -> Result<Bytes, Error> {
+        let headers = request.headers();
+        guard::check_browser(headers, &self.node.config.console.hosts)
+            .map_err(|why| Error::new(Code::Forbidden, why))?;
+        if guard::is_from_other_site(headers) {
+            return Err(Error::new(Code::Forbidden, "Other sites' pages may not call this API."));
+        }
+        if !self.node.config.is_broker {
+            let why = "This node is only a controller. Use the schema registry of a broker.";
+            return Err(Error::new(Code::Unavailable, why));
+        }
+        let user = Subject { principal: self.logins.principal(headers, peer).await?, host: peer };
+
+        let announced = request.body().size_hint().upper().unwrap_or(u64::MAX);
+        let bytes = announced.min(BODY_BYTES_MAX as u64) as usize;
+        let _charge = self.body_budget.acquire_many(cost(bytes)).await;
+        let method = request.method().clone();
+        let uri = request.uri().clone();
+        let body = read_body(request, BODY_BYTES_MAX).await.map_err(|error| match error {
+            BodyError::TooLarge { .. } => Error::new(Code::TooLarge, error.to_string()),
+            BodyError::Late => Error::new(Code::BadRequest, error.to_string()),
+        })?;
+        let is_small = body.len() <= SMALL_BYTES;
+        let parse = move || -> Result<_, Error> {
+            let query = uri.query().unwrap_or_default();
+            let request = Request::parse(method.as_str(), uri.path(), query, &body)?;
+            Ok(Call::new(request, method, uri.path(), user))
+        };
+        let call = if is_small { parse() } else { self.queries.run(parse).await }?;
+
+        let text = self.run(call, RETRY_TIME).await?;
+        let charge = self.answer_budget.clone().try_acquire_many_owned(cost(text.len()));
+        let why = "Too many large answers are being sent. Try again soon.";
+        let _charge = charge.map_err(|_| Error::new(Code::Unavailable, why))?;
+        Ok(Bytes::from_owner(Charged { text, _charge }))
+    }
+
+    /// The cluster's id, by which a command knows that it has reached the right registry.
+    pub(crate) fn cluster_id(&self) -> Result<String, Error> {
+        Ok(self.node.image()?.cluster_id.to_string())
+    }
+
+    /// The registry for the user of the console who has these credentials and this address.
+    pub(crate) fn session<'a>(
+        self: &'a Arc<Self>,
+        credentials: Option<&'a Arc<Credentials>>,
+        peer: IpAddr,
+    ) -> Session<'a> {
+        Session { service: self, credentials, peer }
+    }
+}
+
+/// Reads the registry with the rights of one user of the console.
+#[derive(Clone, Copy)]
+pub(crate) struct Session<'a> {
+    service: &'a Arc<Service>,
+    credentials: Option<&'a Arc<Credentials>>,
+    peer: IpAddr,
+}
+
+impl Session<'_> {
+    /// The API's answer to a GET request for a percent-encoded path and query. This blocks.
+    pub fn answer(&self, target: &str) -> Result<String, Error> {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let user = Subject { principal: self.principal()?, host: self.peer };
+        let call = Call::new(Request::parse("GET", path, query, &[])?, Method::GET, path, user);
+        let service = self.service.clone();
+        let (to, answer) = mpsc::channel();
+        self.service.runtime.spawn(async move {
+            service.start();
+            let result = service.run(call, CONSOLE_RETRY_TIME).await;
+            let _ = to.send(result);
+        });
+        answer.recv().map_err(|_| stopping())?
+    }
+
+    /// The principal that the console's listener gives to the user.
+    fn principal(&self) -> Result<Principal, Error> {
+        let node = &self.service.node;
+        let settings = match node.config.console.access {
+            ConsoleAccess::Open(_) => return Ok(Principal::ANONYMOUS),
+            ConsoleAccess::Login(listener) => node.config.logins.of(listener),
+            ConsoleAccess::Closed(_) | ConsoleAccess::Off => None,
+        };
+        let (settings, credentials) = settings.zip(self.credentials).ok_or_else(unauthorized)?;
+        let checked = log_in(node, &*node.image()?, settings, credentials);
+        checked.and_then(|it| it.principal).ok_or_else(unauthorized)
+    }
+}

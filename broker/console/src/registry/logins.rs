@@ -1,0 +1,253 @@
+//! Finds out who has sent an HTTP request.
+//!
+//! Invariant: a client gets only a principal that it could also get at one of the Kafka listeners.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::HeaderMap;
+use hyper::header::AUTHORIZATION;
+use ringlog_config::{Config, HttpListen, Listener, ListenerId, random_uuid};
+use ringlog_metadata::Image;
+use ringlog_metadata::access::Principal;
+use ringlog_metadata::access::login::{Event, Login, LoginContext, LoginSettings};
+use ringlog_metadata::access::tokens::TokenKeys;
+use ringlog_metrics::limiter::LogLimiter;
+use ringlog_metrics::login_events::record_login;
+use ringlog_registry::{Code, Error};
+use ringlog_wire::client::encode_request;
+use ringlog_wire::frame::SIZE_BYTES;
+use ringlog_wire::header::parse_response;
+use ringlog_wire::sasl::Mechanism;
+use ringlog_wire::sasl::login::{self as client, Credentials, VERSION};
+use ringlog_wire::sasl::scram::Hash;
+
+use super::node::Node;
+use super::threads::{Owner, Threads};
+use crate::attempts::{Attempts, TOO_MANY_LOGINS, source};
+use crate::guard;
+use crate::lock::lock;
+
+/// How long a login is trusted without a new check, which takes milliseconds. A changed password
+/// works for this much longer.
+const TRUSTED: Duration = Duration::from_secs(10);
+/// For this long, repeating the same wrong password does not count as another guess. Otherwise one
+/// misconfigured application would lock out all others at its address.
+const REFUSAL_KEPT: Duration = Duration::from_secs(60);
+/// The most checks that are remembered. Each takes about 200 bytes.
+const CHECKED_MAX: usize = 16 << 10;
+
+const NO_LISTENER: &str = "The schema registry is closed, because it would be more open than the \
+                           broker. It needs a listener for clients that is bound to the address of \
+                           --http-listen, asks for no client certificate, and has TLS only if \
+                           --http-listen begins with https://.";
+
+/// What the Kafka listeners offer to the clients that reach the HTTP port.
+#[derive(Default)]
+struct Offer {
+    is_anonymous: bool,
+    logins: Vec<Arc<LoginSettings>>,
+}
+
+impl Offer {
+    /// The offer at an HTTP port that is bound to `ip`.
+    fn new(config: &Config, ip: IpAddr, is_encrypted: bool) -> Offer {
+        let is_secured = |it: &Listener| it.protocol.has_sasl() || it.protocol.has_tls();
+        // In a secured cluster, often only a firewall protects the listener between brokers.
+        let has_private = config.listeners.len() > 1 && config.listeners.iter().any(is_secured);
+        let mut offer = Offer::default();
+        for (id, listener) in (0..).map(ListenerId).zip(&config.listeners) {
+            let bound = listener.address.ip().to_canonical();
+            let is_reachable = ip.is_loopback()
+                || ip == bound
+                || bound.is_unspecified() && (bound.is_ipv6() || ip.is_ipv4());
+            let is_private = has_private && listener.name == config.cluster.listener;
+            let demands_more = (config.tls.of(&listener.name))
+                .is_some_and(|tls| !is_encrypted || tls.state().material.requires_certificates());
+            match config.logins.of(id) {
+                _ if !is_reachable || is_private || demands_more => {}
+                Some(settings) => offer.logins.push(settings.clone()),
+                None => offer.is_anonymous = true,
+            }
+        }
+        offer
+    }
+}
+
+/// An `Authorization` header from one address.
+#[derive(PartialEq, Eq, Hash)]
+struct Claim {
+    source: IpAddr,
+    is_proxied: bool,
+    digest: Vec<u8>,
+}
+
+/// The result of checking credentials.
+pub(super) struct Checked {
+    /// Absent if the credentials are wrong.
+    pub principal: Option<Principal>,
+    until: Instant,
+}
+
+pub(super) struct Logins {
+    node: Arc<Node>,
+    direct: Offer,
+    /// For requests through a proxy, which may come from anywhere.
+    proxied: Offer,
+    threads: Threads,
+    checked: Mutex<HashMap<Claim, Checked>>,
+    attempts: Mutex<Attempts>,
+    lines: Mutex<LogLimiter>,
+}
+
+impl Logins {
+    pub fn new(node: Arc<Node>, listen: HttpListen) -> io::Result<Logins> {
+        let ip = listen.address.ip().to_canonical();
+        let is_encrypted = listen.has_tls || ip.is_loopback();
+        let proxy_ip = if ip.is_loopback() { Ipv4Addr::UNSPECIFIED.into() } else { ip };
+        Ok(Logins {
+            direct: Offer::new(&node.config, ip, is_encrypted),
+            proxied: Offer::new(&node.config, proxy_ip, is_encrypted),
+            node,
+            threads: Threads::new("registry-login", 2)?,
+            checked: Mutex::default(),
+            attempts: Mutex::default(),
+            lines: Mutex::default(),
+        })
+    }
+
+    /// The principal of the client at `peer` that has sent these headers.
+    pub async fn principal(&self, headers: &HeaderMap, peer: IpAddr) -> Result<Principal, Error> {
+        let is_proxied = guard::is_proxied(headers);
+        let offer = if is_proxied { &self.proxied } else { &self.direct };
+        let header = match headers.get(AUTHORIZATION) {
+            Some(header) if !offer.logins.is_empty() => header.to_str().unwrap_or_default(),
+            _ if offer.is_anonymous => return Ok(Principal::ANONYMOUS),
+            _ if offer.logins.is_empty() => return Err(Error::new(Code::Forbidden, NO_LISTENER)),
+            _ => return Err(unauthorized()),
+        };
+        let digest = Hash::Sha256.digest(header.as_bytes());
+        let claim = Claim { source: source(peer), is_proxied, digest };
+        if let Some(principal) = self.trusted(&claim)? {
+            return Ok(principal);
+        }
+        // An address has one check at a time, so clients that start together need only the first.
+        let _share = self.threads.share(Owner::Address(claim.source)).await;
+        if let Some(principal) = self.trusted(&claim)? {
+            return Ok(principal);
+        }
+        let image = self.node.image()?;
+        let is_guess = !lock(&self.checked).contains_key(&claim);
+        if is_guess && !lock(&self.attempts).try_begin(peer, (self.node.clocks.now)()) {
+            return Err(Error::new(Code::TooManyLogins, TOO_MANY_LOGINS));
+        }
+        let node = self.node.clone();
+        let logins = offer.logins.clone();
+        let header = header.to_owned();
+        let checked = self.threads.run(move || Ok(check(&node, &image, &logins, &header))).await?;
+        let principal = checked.principal.clone();
+        if is_guess && principal.is_some() {
+            lock(&self.attempts).succeeded(peer);
+        }
+        self.record(claim, checked, peer);
+        principal.ok_or_else(unauthorized)
+    }
+
+    fn trusted(&self, claim: &Claim) -> Result<Option<Principal>, Error> {
+        // This comes first, or the remembered logins would tell which further guess is right.
+        if lock(&self.attempts).are_used_up(claim.source) {
+            return Err(Error::new(Code::TooManyLogins, TOO_MANY_LOGINS));
+        }
+        let now = (self.node.clocks.now)();
+        let checked = lock(&self.checked);
+        Ok(checked.get(claim).filter(|it| now < it.until).and_then(|it| it.principal.clone()))
+    }
+
+    fn record(&self, claim: Claim, checked: Checked, peer: IpAddr) {
+        let event = match &checked.principal {
+            Some(principal) => Event::LoggedIn(principal.clone()),
+            None => Event::Failed("no enabled mechanism accepts the credentials".into()),
+        };
+        record_login(&event, "schema registry", peer, &self.node.status, &mut lock(&self.lines));
+        let mut all = lock(&self.checked);
+        if all.len() < CHECKED_MAX {
+            all.insert(claim, checked);
+        }
+    }
+
+    /// Forgets old logins and failures.
+    pub fn expire(&self) {
+        let now = (self.node.clocks.now)();
+        lock(&self.checked).retain(|_, it| now < it.until);
+        lock(&self.attempts).expire(now);
+        lock(&self.lines).report();
+    }
+}
+
+pub(super) fn unauthorized() -> Error {
+    let why = "The login is missing or wrong. Send the name and the password of a Kafka user \
+               (Basic), or an OAuth token (Bearer).";
+    Error::new(Code::Unauthorized, why)
+}
+
+/// Tries an `Authorization` header with each mechanism of each listener.
+fn check(node: &Node, image: &Image, logins: &[Arc<LoginSettings>], header: &str) -> Checked {
+    let accepted = logins.iter().find_map(|settings| {
+        let mut candidates = settings.mechanisms.iter().filter_map(|it| credentials(header, *it));
+        candidates.find_map(|it| log_in(node, image, settings, &Arc::new(it)))
+    });
+    accepted.unwrap_or(Checked { principal: None, until: (node.clocks.now)() + REFUSAL_KEPT })
+}
+
+/// The credentials in an `Authorization` header, if its scheme suits `mechanism`.
+fn credentials(header: &str, mechanism: Mechanism) -> Option<Credentials> {
+    let (scheme, value) = header.split_once(' ')?;
+    let value_of = |expected| scheme.eq_ignore_ascii_case(expected).then_some(value.trim());
+    match mechanism {
+        Mechanism::OAuthBearer => Some(Credentials::of_token(value_of("Bearer")?.into())),
+        Mechanism::Plain | Mechanism::Scram(_) => {
+            let text = String::from_utf8(STANDARD.decode(value_of("Basic")?).ok()?).ok()?;
+            let (user, password) = text.split_once(':')?;
+            Some(Credentials::of_password(mechanism, user, password.into()))
+        }
+    }
+}
+
+/// Runs both sides of a listener's SASL login in memory. Returns `None` if the login fails.
+pub(super) fn log_in(
+    node: &Node,
+    image: &Image,
+    settings: &Arc<LoginSettings>,
+    credentials: &Arc<Credentials>,
+) -> Option<Checked> {
+    let begun = (node.clocks.now)();
+    let mut context = LoginContext {
+        now_ms: 0,
+        wall_ms: (node.clocks.wall_ms)(),
+        security: &image.security,
+        cluster_id: &image.cluster_id,
+        token_keys: &mut TokenKeys::default(),
+        random: random_uuid,
+    };
+    let mut server = Login::new(settings.clone());
+    // Nobody sees this exchange, so the client's nonce need not be random.
+    let (mut client, mut step) = client::Login::begin(credentials, client::Nonce::default());
+    while let client::Step::Call(api, body) = step {
+        let request = encode_request(api, VERSION, 0, None, |out| out.extend(body));
+        let answer = server.advance(&mut context, &request[SIZE_BYTES..]);
+        let (_, response) = parse_response(api, VERSION, answer.reply.get(SIZE_BYTES..)?).ok()?;
+        step = client.advance(response).ok()?;
+        if let client::Step::Done(lifetime) = &step
+            && let Some(Event::LoggedIn(principal)) = answer.event
+        {
+            let until = begun + lifetime.unwrap_or(TRUSTED).min(TRUSTED);
+            return Some(Checked { principal: Some(principal), until });
+        }
+    }
+    None
+}

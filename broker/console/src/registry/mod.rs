@@ -1,0 +1,314 @@
+//! The schema registry of a broker, which runs the rules of [`ringlog_registry`].
+//! `broker/docs/operating/schema-registry.md` describes it for operators.
+//!
+//! A request arrives through [`http`], and [`logins`] finds its user. It then catches up with the
+//! [`topic`], is decided on the state, and may have schemas parsed and records appended.
+//!
+//! Invariants:
+//! - Only the schema of a known id is served without catching up first.
+//! - Each kind of work has its own [`threads`], and a request that waits holds none of them. So
+//!   neither a hostile schema nor a missing leader delays a lookup.
+//! - There is no thread, connection or timer before the first request.
+
+mod brokers;
+mod http;
+mod logins;
+mod node;
+mod replay;
+mod threads;
+mod topic;
+
+use std::io;
+use std::sync::{Arc, Mutex, Once, OnceLock};
+use std::time::Duration;
+
+use hyper::Method;
+use ringlog_config::{Config, HttpListen};
+use ringlog_metadata::access::Subject;
+use ringlog_metrics::Query;
+use ringlog_metrics::clocks::Clocks;
+use ringlog_metrics::limiter::LogLimiter;
+use ringlog_metrics::status::SharedStatus;
+use ringlog_registry::{Code, Error, Findings, Question, Record, Request, Right, Step};
+use ringlog_schemas::{WORKERS_MAX, Workers};
+use ringlog_shard::Remote;
+use tokio::runtime::Handle;
+use tokio::sync::{MutexGuard, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use self::brokers::{Appended, unavailable};
+pub(crate) use self::http::Session;
+use self::logins::Logins;
+use self::node::Node;
+use self::replay::Position;
+use self::threads::{Owner, Threads};
+use self::topic::{State, Topic};
+use crate::lock::lock;
+
+/// The longest time that a request may take, with all its checks of compatibility.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
+/// The pause before a request asks an unavailable topic again.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The pause after another node's write has come first, during which that write is committed.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(3);
+/// After this many writes, a node leaves the topic to the others for twice the time of a write.
+/// They learn of each write later than its writer does, so they would never be first otherwise.
+const WRITES_IN_A_ROW: u64 = 8;
+/// How often an idle registry reads the topic. It serves a permanently deleted id for this long.
+const TICK: Duration = Duration::from_secs(5);
+/// The most bytes of all large request bodies together, and of all large answers together.
+const BUDGET_BYTES: usize = 64 << 20;
+
+/// One request.
+struct Call {
+    request: Request,
+    method: Method,
+    /// The start of the path, for the log.
+    path: String,
+    user: Subject,
+    findings: Mutex<Findings>,
+    /// The user's share of the parsers. The request keeps it from its first question to its end.
+    parser_share: OnceLock<OwnedSemaphorePermit>,
+}
+
+impl Call {
+    fn new(request: Request, method: Method, path: &str, user: Subject) -> Arc<Call> {
+        let path = format!("{path:.300}");
+        let findings = Mutex::default();
+        Arc::new(Call { request, method, path, user, findings, parser_share: OnceLock::new() })
+    }
+}
+
+/// The turn to write. A node's requests take it in order, so they do not outdate each other.
+#[derive(Default)]
+struct Turn {
+    writes: u64,
+    paused_until: Option<Instant>,
+}
+
+pub(crate) struct Service {
+    node: Arc<Node>,
+    runtime: Handle,
+    started: Once,
+    logins: Logins,
+    state: Arc<State>,
+    topic: Mutex<Topic>,
+    turn: tokio::sync::Mutex<Turn>,
+    workers: Workers,
+    /// Decides the requests for an id.
+    lookups: Threads,
+    /// Decides all other requests.
+    queries: Threads,
+    /// Waits for the `workers`.
+    parsers: Threads,
+    /// Uses the `topic`.
+    storage: Threads,
+    body_budget: Semaphore,
+    answer_budget: Arc<Semaphore>,
+    /// Limits the lines about refusals in one [`TICK`].
+    refusal_lines: Mutex<LogLimiter>,
+}
+
+impl Service {
+    /// Creates the registry on the current runtime.
+    pub(crate) fn new(
+        config: &Config,
+        listen: HttpListen,
+        clocks: Clocks,
+        status: &Arc<SharedStatus>,
+        shards: Arc<OnceLock<Remote<Query>>>,
+    ) -> io::Result<Arc<Service>> {
+        let node =
+            Arc::new(Node { config: config.clone(), clocks, status: status.clone(), shards });
+        let state = Arc::new(State::new(&node));
+        Ok(Arc::new(Service {
+            runtime: Handle::current(),
+            started: Once::new(),
+            logins: Logins::new(node.clone(), listen)?,
+            topic: Mutex::new(Topic::new(node.clone(), state.clone())),
+            node,
+            state,
+            turn: Default::default(),
+            workers: Workers::default(),
+            lookups: Threads::new("registry-lookup", 1)?,
+            queries: Threads::new("registry-query", 4)?,
+            parsers: Threads::new("registry-parser", WORKERS_MAX)?,
+            storage: Threads::new("registry-topic", 1)?,
+            body_budget: Semaphore::new(BUDGET_BYTES),
+            answer_budget: Arc::new(Semaphore::new(BUDGET_BYTES)),
+            refusal_lines: Mutex::default(),
+        }))
+    }
+
+    /// Starts the upkeep, unless it runs.
+    fn start(self: &Arc<Self>) {
+        self.started.call_once(|| drop(self.runtime.spawn(self.clone().upkeep())));
+    }
+
+    async fn upkeep(self: Arc<Self>) {
+        loop {
+            sleep(TICK).await;
+            self.logins.expire();
+            lock(&self.refusal_lines).report();
+            // The topic reports its failures to `/health`.
+            let _ = self.with_topic(Topic::refresh).await;
+        }
+    }
+
+    /// Answers a request. While the topic is not available, this tries again for `retry_time`.
+    async fn run(self: &Arc<Self>, call: Arc<Call>, retry_time: Duration) -> Result<String, Error> {
+        let work = self.retry(&call, Instant::now() + retry_time);
+        let late = "The request has taken too long. If it was a change, that may have been stored.";
+        let result = timeout(REQUEST_TIME_MAX, work).await;
+        let result = result.map_err(|_| Error::new(Code::Timeout, late))?;
+        if let Err(Error { code: Code::Forbidden, message }) = &result
+            && lock(&self.refusal_lines).allow()
+        {
+            tracing::warn!(
+                principal = ?call.user.principal.to_string(),
+                host = %call.user.host,
+                path = ?call.path,
+                why = ?message,
+                "access refused"
+            );
+        }
+        result
+    }
+
+    async fn retry(self: &Arc<Self>, call: &Arc<Call>, until: Instant) -> Result<String, Error> {
+        if call.request.is_by_id()
+            && let Ok(answer) = self.attempt(call, until).await
+        {
+            return Ok(answer);
+        }
+        // A second deletion of `latest` would delete another version.
+        let is_repeatable = call.method != Method::DELETE;
+        let mut failure = unavailable("reading it takes too long");
+        while Instant::now() < until
+            && let Ok(caught_up) = timeout_at(until, self.catch_up()).await
+        {
+            let result = match caught_up {
+                Ok(()) => self.attempt(call, until).await,
+                Err(error) => Err(error),
+            };
+            failure = match result {
+                Err(error) if error.code == Code::Unavailable => error,
+                Err(error) if error.code == Code::Timeout && is_repeatable => error,
+                done => return done,
+            };
+            sleep(RETRY_PAUSE).await;
+        }
+        Err(failure)
+    }
+
+    /// Carries out the steps that the rules ask for, until they have an answer.
+    async fn attempt(self: &Arc<Self>, call: &Arc<Call>, until: Instant) -> Result<String, Error> {
+        let mut turn: Option<MutexGuard<'_, Turn>> = None;
+        loop {
+            let (step, seen) = self.decide(call).await?;
+            match step {
+                Step::Answer(answer) => return Ok(answer),
+                Step::Ask(question) => {
+                    turn = None;
+                    self.learn(call, question).await?;
+                }
+                Step::Write(write) => {
+                    let Some(turn) = turn.as_mut() else {
+                        // The writers ahead will have outdated this decision.
+                        drop(write);
+                        turn = Some(self.turn.lock().await);
+                        continue;
+                    };
+                    if self.write(turn, call, seen, write.records).await? == Appended::Committed {
+                        return Ok(write.answer);
+                    }
+                    if Instant::now() > until {
+                        return Err(unavailable("other writes are ahead of this one"));
+                    }
+                    sleep(CONFLICT_PAUSE).await;
+                    self.catch_up().await?;
+                }
+            }
+        }
+    }
+
+    /// The next step of a request, and the position of the state on which it was decided.
+    async fn decide(self: &Arc<Self>, call: &Arc<Call>) -> Result<(Step, Position), Error> {
+        let (threads, _share) = if call.request.is_by_id() {
+            (&self.lookups, None)
+        } else {
+            (&self.queries, Some(self.queries.share(Owner::of(&call.user)).await))
+        };
+        let service = self.clone();
+        let call = call.clone();
+        let decide = move || {
+            let state = service.state.read();
+            let image = service.node.image()?;
+            if state.position.leader.is_some_and(|it| image.topic(it.topic).is_none()) {
+                return Err(unavailable("it was deleted"));
+            }
+            let allows = |right: Right<'_>| service.node.allows(&image, &call.user, right);
+            let step = state.registry.handle(&call.request, &allows, &lock(&call.findings))?;
+            Ok((step, state.position))
+        };
+        threads.run(decide).await
+    }
+
+    /// Has a child process answer the question, or else waits for the user's share of them.
+    async fn learn(&self, call: &Arc<Call>, question: Question) -> Result<(), Error> {
+        if call.parser_share.get().is_none() {
+            // A question can have megabytes, and the rules will ask it again.
+            drop(question);
+            let _ = call.parser_share.set(self.parsers.share(Owner::of(&call.user)).await);
+            return Ok(());
+        }
+        let call = call.clone();
+        let mut workers = self.workers.clone();
+        self.parsers.run(move || lock(&call.findings).learn(question, &mut workers)).await
+    }
+
+    async fn write(
+        self: &Arc<Self>,
+        turn: &mut Turn,
+        call: &Call,
+        seen: Position,
+        records: Vec<Record>,
+    ) -> Result<Appended, Error> {
+        if let Some(until) = turn.paused_until.take() {
+            sleep_until(until).await;
+        }
+        let is_alone = self.node.image()?.brokers.len() == 1;
+        let begun = Instant::now();
+        let appended = self.with_topic(move |topic| topic.append(seen, &records)).await?;
+        if appended == Appended::Committed {
+            tracing::info!(
+                principal = ?call.user.principal.to_string(),
+                host = %call.user.host,
+                method = %call.method,
+                path = ?call.path,
+                offset = seen.end,
+                "a change was made in the schema registry"
+            );
+            // This is for the next requests. The change is stored, even if reading it fails.
+            let _ = self.catch_up().await;
+            turn.writes += 1;
+            if !is_alone && turn.writes.is_multiple_of(WRITES_IN_A_ROW) {
+                turn.paused_until = Some(Instant::now() + 2 * (begun.elapsed() + CONFLICT_PAUSE));
+            }
+        }
+        Ok(appended)
+    }
+
+    async fn catch_up(self: &Arc<Self>) -> Result<(), Error> {
+        let asked = (self.node.clocks.now)();
+        self.with_topic(move |topic| topic.catch_up(asked)).await
+    }
+
+    async fn with_topic<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&mut Topic) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let service = self.clone();
+        self.storage.run(move || work(&mut lock(&service.topic))).await
+    }
+}

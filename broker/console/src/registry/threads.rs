@@ -1,0 +1,85 @@
+//! A queue with threads of its own, for one kind of blocking work.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+
+use ringlog_metadata::access::{Principal, Subject};
+use ringlog_registry::{Code, Error};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use crate::attempts::source;
+use crate::lock::lock;
+
+/// Whose requests share a limit.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) enum Owner {
+    User(Principal),
+    Address(IpAddr),
+}
+
+impl Owner {
+    pub fn of(user: &Subject) -> Owner {
+        if user.principal == Principal::ANONYMOUS {
+            Owner::Address(source(user.host))
+        } else {
+            Owner::User(user.principal.clone())
+        }
+    }
+}
+
+/// Threads that start when there is work, and end when they have been idle for a few seconds.
+pub(super) struct Threads {
+    /// Only its pool of blocking threads is used. It is present until the drop.
+    runtime: Option<Runtime>,
+    count: usize,
+    shares: Mutex<HashMap<Owner, Arc<Semaphore>>>,
+}
+
+impl Threads {
+    pub fn new(name: &str, count: usize) -> io::Result<Threads> {
+        let runtime =
+            Builder::new_current_thread().max_blocking_threads(count).thread_name(name).build()?;
+        Ok(Threads { runtime: Some(runtime), count, shares: Mutex::default() })
+    }
+
+    /// Waits for one of the owner's permits. Each owner has permits for half of the threads.
+    pub async fn share(&self, owner: Owner) -> OwnedSemaphorePermit {
+        let share = {
+            let mut shares = lock(&self.shares);
+            shares.retain(|_, share| Arc::strong_count(share) > 1);
+            let new = || Arc::new(Semaphore::new(self.count.div_ceil(2)));
+            shares.entry(owner).or_insert_with(new).clone()
+        };
+        share.acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    /// Runs `work` on one of the threads, unless its request has ended by then.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (to, result) = oneshot::channel();
+        self.runtime.as_ref().expect("it is not dropped").spawn_blocking(move || {
+            if !to.is_closed() {
+                let _ = to.send(work());
+            }
+        });
+        result.await.map_err(|_| stopping())?
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        // Work that waits for a silent broker must not delay the node's stop.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+pub(super) fn stopping() -> Error {
+    Error::new(Code::Unavailable, "The node is stopping.")
+}

@@ -1,0 +1,223 @@
+//! Decides a request's next step. This file has the dispatch, and what all requests share.
+
+mod delete;
+mod read;
+mod references;
+mod register;
+mod settings;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, refuse};
+use crate::findings::{Findings, Question, Task};
+use crate::record::Record;
+use crate::request::{Call, Options, Request, SettingsCall, SubjectCall, Which};
+use crate::rights::{Right, topic_of};
+use crate::schema::{Format, Resolved, SubjectVersion, to_json};
+use crate::settings::Mode;
+use crate::state::{Registry, Unreadable};
+use crate::versions::{Show, Version, Versions};
+
+/// The most bytes of records in a change. They must fit a batch of Kafka's default size, 1 MiB.
+const WRITE_BYTES_MAX: usize = 1_000_000;
+/// The most bytes that a record takes in a batch beside its key and value.
+const RECORD_FRAME_BYTES: usize = 16;
+
+/// What the caller has to do next for a request.
+#[derive(Debug)]
+pub enum Step {
+    /// Send this body with the status 200.
+    Answer(String),
+    /// Call [`Findings::learn`], and handle the request again.
+    Ask(Question),
+    /// Append records.
+    Write(Write),
+}
+
+/// A change. It is only valid directly after the last record that the state has seen.
+#[derive(Debug)]
+pub struct Write {
+    /// The records, which must be appended in one batch.
+    pub records: Vec<Record>,
+    /// The body to send when the records are committed.
+    pub answer: String,
+}
+
+/// The answer to a check of compatibility.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdict {
+    /// Whether the schema meets the subject's compatibility level.
+    pub is_compatible: bool,
+    /// The reasons why it does not.
+    #[serde(default)]
+    pub messages: Vec<String>,
+}
+
+/// Why a handler returns early.
+enum Stop {
+    Refuse(Error),
+    Ask(Question),
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Self {
+        Self::Refuse(error)
+    }
+}
+
+fn ask<T>(task: Task, schema: Resolved) -> Result<T, Stop> {
+    Err(Stop::Ask(Question { schema, task }))
+}
+
+fn answer(body: &impl Serialize) -> Result<Step, Stop> {
+    Ok(Step::Answer(to_json(body)))
+}
+
+struct Handler<'a> {
+    registry: &'a Registry,
+    versions: &'a Versions,
+    options: &'a Options,
+    allows: &'a dyn Fn(Right<'_>) -> bool,
+    findings: &'a Findings,
+}
+
+impl Registry {
+    /// Decides the next step of a request. `allows` says which rights its user has.
+    pub fn handle(
+        &self,
+        request: &Request,
+        allows: &dyn Fn(Right<'_>) -> bool,
+        findings: &Findings,
+    ) -> Result<Step, Error> {
+        let options = &request.options;
+        let handler =
+            Handler { registry: self, versions: &self.versions, options, allows, findings };
+        if let Some(right) = request.right() {
+            handler.require(right)?;
+        }
+        let step = match handler.dispatch(&request.call) {
+            Ok(step) => Ok(step),
+            Err(Stop::Ask(question)) => Ok(Step::Ask(question)),
+            Err(Stop::Refuse(error)) => Err(error),
+        };
+        if self.is_incomplete && !(request.is_by_id() && step.is_ok()) {
+            refuse!(Store, "The topic _schemas holds more than the registry can keep in memory.");
+        }
+        step
+    }
+}
+
+impl<'a> Handler<'a> {
+    fn dispatch(&self, call: &Call) -> Result<Step, Stop> {
+        match call {
+            Call::Formats => answer(&[Format::Json, Format::Protobuf, Format::Avro]),
+            Call::Contexts => answer(&["."]),
+            Call::Subjects => self.list_subjects(),
+            Call::Schemas => self.list_schemas(),
+            Call::Id(id, call) => self.get_by_id(*id, *call),
+            Call::Guid(guid) => self.get_by_guid(*guid),
+            Call::Subject(subject, call) => self.dispatch_subject(subject, call),
+            Call::Settings(subject, call) => self.dispatch_settings(subject.as_deref(), call),
+        }
+    }
+
+    fn dispatch_subject(&self, subject: &str, call: &SubjectCall) -> Result<Step, Stop> {
+        let version = |which: &Which| self.version(subject, *which, self.options.show());
+        match call {
+            SubjectCall::Versions => self.list_versions(subject),
+            SubjectCall::Version(which) => self.get_version(version(which)?),
+            SubjectCall::Text(which) => self.text(version(which)?.entry).map(Step::Answer),
+            SubjectCall::Referrers(which) => self.list_referrers(version(which)?),
+            SubjectCall::LatestWithMetadata => self.get_by_metadata(subject),
+            SubjectCall::LookUp(proposal) => self.look_up(subject, &proposal.schema),
+            SubjectCall::Check(proposal, which) => self.check(subject, &proposal.schema, *which),
+            SubjectCall::Register(proposal) => self.register(subject, proposal),
+            SubjectCall::Delete => self.delete_subject(subject),
+            SubjectCall::DeleteVersion(which) => self.delete_version(subject, *which),
+        }
+    }
+
+    fn dispatch_settings(&self, subject: Option<&str>, call: &SettingsCall) -> Result<Step, Stop> {
+        match call {
+            SettingsCall::GetConfig => answer(&self.get_config(subject)?),
+            SettingsCall::SetConfig(update) => self.set_config(subject, update),
+            SettingsCall::DeleteConfig => self.delete_config(subject),
+            SettingsCall::GetMode => answer(&self.get_mode(subject)?),
+            SettingsCall::SetMode(mode) => self.set_mode(subject, *mode),
+            SettingsCall::DeleteMode => self.delete_mode(subject),
+        }
+    }
+
+    fn may_read(&self, subject: &str) -> bool {
+        (self.allows)(Right::Read(topic_of(subject)))
+    }
+
+    fn require(&self, right: Right<'_>) -> Result<(), Error> {
+        if !(self.allows)(right) {
+            refuse!(Forbidden, "The request needs the right {right}.");
+        }
+        Ok(())
+    }
+
+    fn require_writable(&self, subject: Option<&str>) -> Result<(), Error> {
+        match self.registry.mode(subject) {
+            Mode::ReadWrite | Mode::Import => Ok(()),
+            mode @ (Mode::ReadOnly | Mode::ReadOnlyOverride) => {
+                refuse!(NotPermitted, "Nothing can be changed in the mode {mode}.")
+            }
+        }
+    }
+
+    fn require_room(&self) -> Result<(), Error> {
+        if self.registry.statistics().is_full {
+            refuse!(NotPermitted, "{}", crate::FULL);
+        }
+        Ok(())
+    }
+
+    fn require_understood(&self, is_affected: impl Fn(&Unreadable) -> bool) -> Result<(), Error> {
+        if let Some(record) = self.registry.unreadable.values().find(|it| is_affected(it)) {
+            refuse!(
+                NotPermitted,
+                "The change could conflict with the record at offset {} of _schemas, which Ringlog \
+                 does not understand. Correct that record, or write a tombstone for its key.",
+                record.offset
+            );
+        }
+        Ok(())
+    }
+
+    fn version(&self, subject: &str, which: Which, show: Show) -> Result<Version<'a>, Error> {
+        let Some(latest) = self.versions.latest(subject, show) else {
+            refuse!(SubjectNotFound, "Subject '{subject}' not found.");
+        };
+        let Which::Number(number) = which else {
+            return Ok(latest);
+        };
+        match self.versions.get(&SubjectVersion::new(subject, number)) {
+            Some(version) if show.includes(&version) => Ok(version),
+            _ => refuse!(VersionNotFound, "The subject '{subject}' has no version {number}."),
+        }
+    }
+
+    /// The step that changes a subject, or the global settings.
+    fn write(
+        &self,
+        subject: Option<&str>,
+        mut records: Vec<Record>,
+        answer: &impl Serialize,
+    ) -> Result<Step, Stop> {
+        self.require_understood(|it| it.subject.is_none() || it.subject.as_deref() == subject)?;
+        let size = |it: &Record| it.key.len() + it.value.as_ref().map_or(0, Vec::len);
+        let bytes: usize = records.iter().map(|it| RECORD_FRAME_BYTES + size(it)).sum();
+        if bytes > WRITE_BYTES_MAX {
+            refuse!(
+                TooLarge,
+                "The change takes {bytes} bytes, and the limit is {WRITE_BYTES_MAX}. Split a large \
+                 schema with references, and delete a large subject version by version."
+            );
+        }
+        records.extend(self.registry.preserve_highest_id());
+        Ok(Step::Write(Write { records, answer: to_json(answer) }))
+    }
+}

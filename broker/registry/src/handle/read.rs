@@ -1,0 +1,140 @@
+//! Lookups and lists. A list has only what its user may read.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::{Handler, Step, Stop, answer, ask};
+use crate::error::refuse;
+use crate::findings::Task;
+use crate::request::{IdCall, Which};
+use crate::schema::{Format, Guid, Schema, SchemaId, to_json};
+use crate::versions::{Entry, Show, Version};
+
+/// The longest list in bytes: enough for the names of all subjects, or 25,000 schemas of 1 KB.
+const LIST_BYTES_MAX: usize = 32 << 20;
+
+impl Handler<'_> {
+    pub(super) fn get_by_id(&self, id: SchemaId, call: IdCall) -> Result<Step, Stop> {
+        let Some(entry) = self.versions.schema(id) else {
+            refuse!(SchemaNotFound, "Schema {id} not found.");
+        };
+        if self.readable_versions(id).next().is_none() {
+            refuse!(Forbidden, "The request needs Read or Write on a topic with the schema {id}.");
+        }
+        let shown = self.readable_versions(id).filter(|it| self.options.show().includes(it));
+        match call {
+            IdCall::Schema => self.get_schema(entry),
+            IdCall::Text => self.text(entry).map(Step::Answer),
+            IdCall::Subjects => self.list(BTreeSet::from_iter(shown.map(|it| &it.name.subject))),
+            IdCall::Versions => self.list(shown.map(|it| it.name)),
+        }
+    }
+
+    pub(super) fn get_by_guid(&self, guid: Guid) -> Result<Step, Stop> {
+        let mut entries = self.versions.with_guid(guid);
+        match entries.find(|entry| self.readable_versions(entry.id).next().is_some()) {
+            Some(entry) => self.get_schema(entry),
+            None => refuse!(SchemaNotFound, "No subject that you may read has the schema {guid}."),
+        }
+    }
+
+    fn readable_versions(&self, id: SchemaId) -> impl Iterator<Item = Version<'_>> {
+        self.versions.with_id(id).filter(move |it| self.may_read(&it.name.subject))
+    }
+
+    fn get_schema(&self, entry: &Entry) -> Result<Step, Stop> {
+        #[derive(Serialize)]
+        struct Body {
+            id: SchemaId,
+            guid: Guid,
+            #[serde(flatten)]
+            schema: Schema,
+        }
+        let schema = Schema { text: self.text(entry)?, ..entry.schema.clone() };
+        answer(&Body { id: entry.id, guid: entry.guid, schema })
+    }
+
+    pub(super) fn get_version(&self, version: Version<'_>) -> Result<Step, Stop> {
+        let mut registered = version.registered();
+        registered.schema.text = self.text(version.entry)?;
+        answer(&registered)
+    }
+
+    pub(super) fn get_by_metadata(&self, subject: &str) -> Result<Step, Stop> {
+        let has_properties = |version: &Version<'_>| {
+            let mut wanted = self.options.keys.iter().zip(&self.options.values);
+            let metadata = version.entry.schema.metadata.as_ref();
+            wanted.all(|(key, value)| metadata.and_then(|it| it.properties.get(key)) == Some(value))
+        };
+        match self.versions.of(Some(subject), self.options.show()).rfind(has_properties) {
+            Some(version) => self.get_version(version),
+            None => refuse!(SchemaNotFound, "No version of '{subject}' has these properties."),
+        }
+    }
+
+    /// A schema's text in the form that the request asks for.
+    pub(super) fn text(&self, entry: &Entry) -> Result<String, Stop> {
+        if !self.options.serialized || entry.schema.format != Format::Protobuf {
+            return Ok(entry.schema.text.clone());
+        }
+        match self.findings.serialized.get(&entry.guid) {
+            Some(text) => Ok(text.clone()),
+            None => ask(Task::Serialize(entry.guid), self.resolve_old(entry)?),
+        }
+    }
+
+    fn readable_subjects(&self) -> impl Iterator<Item = &str> {
+        self.versions.subjects(&self.options.prefix).filter(move |it| self.may_read(it))
+    }
+
+    pub(super) fn list_subjects(&self) -> Result<Step, Stop> {
+        let is_live = |subject: &str| self.versions.latest(subject, Show::Live).is_some();
+        self.list(self.readable_subjects().filter(|subject| match self.options.show() {
+            Show::Live => is_live(subject),
+            Show::Deleted => !is_live(subject),
+            Show::All => true,
+        }))
+    }
+
+    pub(super) fn list_schemas(&self) -> Result<Step, Stop> {
+        let show = self.options.show();
+        let subjects = self.readable_subjects();
+        if self.options.latest_only {
+            self.list(subjects.filter_map(|subject| self.versions.latest(subject, show)))
+        } else {
+            self.list(subjects.flat_map(|subject| self.versions.of(Some(subject), show)))
+        }
+    }
+
+    pub(super) fn list_versions(&self, subject: &str) -> Result<Step, Stop> {
+        let show = self.options.show();
+        self.version(subject, Which::Latest, if show == Show::Live { show } else { Show::All })?;
+        self.list(self.versions.of(Some(subject), show).map(|it| it.name.version))
+    }
+
+    pub(super) fn list_referrers(&self, version: Version<'_>) -> Result<Step, Stop> {
+        let referrers = self.versions.referrers(version.name);
+        let shown = referrers.filter(|it| self.options.show().includes(it));
+        let readable = shown.filter(|it| self.may_read(&it.name.subject));
+        self.list(BTreeSet::from_iter(readable.map(|it| it.entry.id)))
+    }
+
+    /// Answers with the requested page of a list.
+    fn list(&self, items: impl IntoIterator<Item = impl Serialize>) -> Result<Step, Stop> {
+        let limit = self.options.limit.unwrap_or(usize::MAX);
+        let mut body = String::from("[");
+        for (index, item) in items.into_iter().skip(self.options.offset).take(limit).enumerate() {
+            if index > 0 {
+                body.push(',');
+            }
+            let item = to_json(&item);
+            if body.len() + item.len() >= LIST_BYTES_MAX {
+                refuse!(TooLarge, "Only {index} items fit in an answer. Use 'offset' and 'limit'.");
+            }
+            body.push_str(&item);
+        }
+        body.push(']');
+        Ok(Step::Answer(body))
+    }
+}

@@ -1,0 +1,100 @@
+//! Follows references to the texts that a parser needs.
+
+use std::collections::BTreeSet;
+
+use super::Handler;
+use crate::error::{Error, refuse};
+use crate::rights::{Right, topic_of};
+use crate::schema::{Import, Resolved, Schema};
+use crate::versions::{Entry, Show, Versions};
+
+/// The most direct and indirect references of a schema.
+const IMPORTS_MAX: usize = 1000;
+/// The most bytes in their names and texts, which are copied for each question to the parser.
+const IMPORT_BYTES_MAX: usize = 8 << 20;
+/// The longest chain of references. It bounds the recursion.
+const DEPTH_MAX: usize = 100;
+
+impl Handler<'_> {
+    /// Checks the direct references of a request's schema, and replaces -1 by the latest version.
+    pub(super) fn pin_references(&self, schema: &mut Schema, show: Show) -> Result<(), Error> {
+        if schema.references.len() > IMPORTS_MAX {
+            refuse!(TooLarge, "A schema can have at most {IMPORTS_MAX} references.");
+        }
+        for reference in &mut schema.references {
+            self.require(Right::Read(topic_of(&reference.subject)))?;
+            let target = match reference.version {
+                -1 => self.versions.latest(&reference.subject, Show::Live),
+                _ => self.versions.get(&reference.target()).filter(|it| show.includes(it)),
+            };
+            match target {
+                Some(target) => reference.version = target.name.version,
+                None => refuse!(InvalidSchema, "The referenced {} is missing.", reference.target()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Resolves a request's schema. The parser's errors can quote any import, so the user must be
+    /// allowed to read all of them.
+    pub(super) fn resolve_new(&self, schema: &Schema) -> Result<Resolved, Error> {
+        let mut walk = Walk::default();
+        walk.visit(self.versions, schema, 0)?;
+        for subject in walk.subjects {
+            self.require(Right::Read(topic_of(subject)))?;
+        }
+        Ok(Resolved { format: schema.format, text: schema.text.clone(), imports: walk.imports })
+    }
+
+    pub(super) fn resolve_old(&self, entry: &Entry) -> Result<Resolved, Error> {
+        let schema = &entry.schema;
+        let mut walk = Walk::default();
+        walk.visit(self.versions, schema, 0)?;
+        Ok(Resolved { format: schema.format, text: schema.text.clone(), imports: walk.imports })
+    }
+}
+
+/// A depth-first search. Only the first reference with each name counts, so a cycle ends.
+#[derive(Default)]
+struct Walk<'a> {
+    names: BTreeSet<&'a str>,
+    subjects: BTreeSet<&'a str>,
+    imports: Vec<Import>,
+    bytes: usize,
+}
+
+impl<'a> Walk<'a> {
+    fn visit(
+        &mut self,
+        versions: &'a Versions,
+        from: &'a Schema,
+        depth: usize,
+    ) -> Result<(), Error> {
+        for reference in &from.references {
+            if !self.names.insert(&reference.name) {
+                continue;
+            }
+            let target = reference.target();
+            let Some(version) = versions.get(&target) else {
+                refuse!(InvalidSchema, "The referenced {target} is missing.");
+            };
+            let schema = &version.entry.schema;
+            if schema.format != from.format {
+                refuse!(InvalidSchema, "The referenced {target} is not {}.", from.format);
+            }
+            self.bytes += reference.name.len() + schema.text.len();
+            if self.names.len() > IMPORTS_MAX || self.bytes > IMPORT_BYTES_MAX || depth == DEPTH_MAX
+            {
+                refuse!(
+                    TooLarge,
+                    "References can lead to at most {IMPORTS_MAX} schemas with {IMPORT_BYTES_MAX} \
+                     bytes, over at most {DEPTH_MAX} steps."
+                );
+            }
+            self.visit(versions, schema, depth + 1)?;
+            self.subjects.insert(&reference.subject);
+            self.imports.push(Import { name: reference.name.clone(), text: schema.text.clone() });
+        }
+        Ok(())
+    }
+}

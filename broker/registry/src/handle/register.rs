@@ -1,0 +1,251 @@
+//! The requests that bring a schema: looking it up, checking it, registering and importing it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Handler, Step, Stop, Verdict, answer, ask};
+use crate::error::{Error, refuse};
+use crate::findings::{Parsed, Task};
+use crate::record::{Key, Record};
+use crate::request::{Proposal, Which};
+use crate::rights::Right;
+use crate::schema::{Registered, Schema, SchemaId, SubjectVersion};
+use crate::settings::{Mode, Reader};
+use crate::versions::{Digests, Entry, Show, Version};
+
+/// The most reasons that an answer gives for each direction of an incompatibility.
+const PROBLEMS_MAX: usize = 100;
+
+/// The result of searching a subject for a request's schema.
+enum Search<'a> {
+    Found(Version<'a>),
+    /// The schema as it would be stored.
+    New(Schema),
+}
+
+impl<'a> Handler<'a> {
+    pub(super) fn look_up(&self, subject: &str, schema: &Schema) -> Result<Step, Stop> {
+        let show = self.options.show();
+        self.version(subject, Which::Latest, show)?;
+        match self.search(subject, schema, show)? {
+            Search::Found(version) => self.get_version(version),
+            Search::New(_) => refuse!(SchemaNotFound, "Schema not found in '{subject}'."),
+        }
+    }
+
+    pub(super) fn check(
+        &self,
+        subject: &str,
+        schema: &Schema,
+        which: Option<Which>,
+    ) -> Result<Step, Stop> {
+        let messages = self.problems(subject, schema, which)?;
+        answer(&Verdict { is_compatible: messages.is_empty(), messages })
+    }
+
+    pub(super) fn register(&self, subject: &str, proposal: &Proposal) -> Result<Step, Stop> {
+        let is_import = self.registry.mode(Some(subject)) == Mode::Import;
+        if is_import && let Some(id) = proposal.id {
+            return self.import(subject, proposal, id);
+        }
+        let schema = match self.search(subject, &proposal.schema, Show::Live)? {
+            // Producers register their schemas at each start, so this works in every mode.
+            Search::Found(known) => {
+                require_as_proposed(proposal, known.entry.id, known.name.version)?;
+                return self.get_version(known);
+            }
+            Search::New(schema) => schema,
+        };
+        self.require_writable(Some(subject))?;
+        if is_import {
+            refuse!(NotPermitted, "In the mode IMPORT, a new schema needs an id.");
+        }
+        let known_id = self.versions.ids_of(&schema).next();
+        let Some(id) = known_id.or(self.registry.highest_id.0.checked_add(1).map(SchemaId)) else {
+            refuse!(NotPermitted, "The highest possible id is taken.");
+        };
+        let version = self.next_version(subject)?;
+        require_as_proposed(proposal, id, version)?;
+        let problems = self.problems(subject, &proposal.schema, None)?;
+        if !problems.is_empty() {
+            let level = self.registry.config(Some(subject)).level.unwrap_or_default();
+            refuse!(
+                Incompatible,
+                "The schema is incompatible with the subject '{subject}' at the level {level}.\n{}",
+                problems.join("\n")
+            );
+        }
+        self.add(subject, version, id, schema)
+    }
+
+    /// Stores a text exactly as another registry had it, which keeps its GUID.
+    fn import(&self, subject: &str, proposal: &Proposal, id: SchemaId) -> Result<Step, Stop> {
+        // All subjects share the ids, and one high id would use them up.
+        self.require(Right::ConfigureCluster)?;
+        let mut schema = proposal.schema.clone();
+        self.pin_references(&mut schema, Show::All)?;
+        let is_taken = match self.versions.schema(id) {
+            Some(entry) => entry.schema != schema,
+            None => self.registry.retired.get(&id).is_some_and(|it| *it != Some(schema.guid())),
+        };
+        if is_taken {
+            refuse!(NotPermitted, "The id {id} has already been given to another schema.");
+        }
+        let known = match proposal.version {
+            Some(version) => self.versions.get(&SubjectVersion::new(subject, version)),
+            None => self.versions.of(Some(subject), Show::Live).rfind(|it| it.entry.id == id),
+        };
+        match (known, proposal.version) {
+            (Some(known), _) if known.entry.id == id => self.get_version(known),
+            (Some(known), _) => refuse!(NotPermitted, "The {} has another id.", known.name),
+            (None, Some(version)) => self.add(subject, version, id, schema),
+            (None, None) => self.add(subject, self.next_version(subject)?, id, schema),
+        }
+    }
+
+    fn next_version(&self, subject: &str) -> Result<i32, Error> {
+        match self.versions.latest(subject, Show::All).map_or(0, |it| it.name.version) {
+            i32::MAX => refuse!(NotPermitted, "The highest possible version is taken."),
+            latest => Ok(latest + 1),
+        }
+    }
+
+    fn add(&self, subject: &str, version: i32, id: SchemaId, schema: Schema) -> Result<Step, Stop> {
+        self.require_room()?;
+        if schema.rule_set.is_some() {
+            let feature = "data rules, which this schema or the subject's latest version has";
+            return Err(Error::unsupported(feature).into());
+        }
+        if schema.metadata.as_ref().is_some_and(|it| !it.sensitive.is_empty()) {
+            return Err(Error::unsupported("sensitive metadata").into());
+        }
+        let guid = Some(schema.guid());
+        let value =
+            Registered { subject: subject.into(), version, id, guid: None, schema, deleted: false };
+        let record = Record::new(&Key::Schema(SubjectVersion::new(subject, version)), &value);
+        self.write(Some(subject), vec![record], &Registered { guid, ..value })
+    }
+
+    fn parsed(&self, schema: &Schema) -> Result<&'a Parsed, Stop> {
+        let resolved = self.resolve_new(schema)?;
+        match &self.findings.parsed {
+            Some(parsed) if parsed.schema == resolved => Ok(parsed),
+            _ => ask(Task::ParseNew, resolved),
+        }
+    }
+
+    fn search(&self, subject: &str, proposed: &Schema, show: Show) -> Result<Search<'a>, Stop> {
+        let normalize =
+            self.options.normalize || self.registry.config(Some(subject)).normalize == Some(true);
+        let mut schema = proposed.clone();
+        self.pin_references(&mut schema, Show::All)?;
+        if !normalize && let Some(version) = self.versions.find(subject, &schema, show) {
+            return Ok(Search::Found(version));
+        }
+
+        let texts = &self.parsed(&schema)?.texts;
+        schema.text.clone_from(if normalize { &texts.normalized } else { &texts.stored });
+        if normalize {
+            schema.references.sort();
+            schema.references.dedup();
+        }
+        if let Some(version) = self.versions.find(subject, &schema, show) {
+            return Ok(Search::Found(version));
+        }
+
+        // Another registry or release may have spelled the same schema differently.
+        let pick = |it: Digests| if normalize { it.normalized } else { it.stored };
+        let digest = pick(texts.digests());
+        for version in self.versions.of(Some(subject), show).rev() {
+            if matches_apart_from_text(&schema, &version.entry.schema)
+                && self.digests(version.entry)?.map(pick) == Some(digest)
+            {
+                return Ok(Search::Found(version));
+            }
+        }
+
+        // A new version inherits these. Dropping data rules could switch off encryption.
+        if let Some(latest) = self.versions.latest(subject, Show::Live) {
+            schema.metadata = schema.metadata.or_else(|| latest.entry.schema.metadata.clone());
+            schema.rule_set = schema.rule_set.or_else(|| latest.entry.schema.rule_set.clone());
+        }
+        Ok(Search::New(schema))
+    }
+
+    /// The digests of a registered schema, or `None` if it cannot be parsed.
+    fn digests(&self, entry: &Arc<Entry>) -> Result<Option<Digests>, Stop> {
+        if let Some(digests) = entry.digests.get() {
+            return Ok(*digests);
+        }
+        match self.resolve_old(entry) {
+            Ok(resolved) => ask(Task::ParseOld(Arc::clone(entry)), resolved),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// What is wrong between a schema and the newest version that it is incompatible with.
+    fn problems(
+        &self,
+        subject: &str,
+        proposed: &Schema,
+        which: Option<Which>,
+    ) -> Result<Vec<String>, Stop> {
+        let config = self.registry.config(Some(subject));
+        if let Some(name) = config.unsupported() {
+            let feature = format!("the setting '{name}', which applies to '{subject}'");
+            return Err(Error::unsupported(&feature).into());
+        }
+        let level = config.level.unwrap_or_default();
+        let mut schema = proposed.clone();
+        self.pin_references(&mut schema, Show::Live)?;
+        let new = self.parsed(&schema)?;
+        let newest_first = self.versions.of(Some(subject), Show::Live).rev();
+        let versions = match which {
+            Some(which @ Which::Number(_)) => vec![self.version(subject, which, Show::Live)?],
+            None if level.is_transitive() => newest_first.collect(),
+            None | Some(Which::Latest) => newest_first.take(1).collect(),
+        };
+        let mut problems = Vec::new();
+        for old in versions {
+            for &reader in level.readers() {
+                problems.extend(self.compare(new, old, reader)?);
+            }
+            if !problems.is_empty() {
+                break;
+            }
+        }
+        Ok(problems)
+    }
+
+    fn compare(&self, new: &Parsed, old: Version<'_>, reader: Reader) -> Result<Vec<String>, Stop> {
+        let version = old.name.version;
+        let describe = |problem: &String| match reader {
+            Reader::New => format!("The new schema cannot read version {version}: {problem}"),
+            Reader::Old => format!("Version {version} cannot read the new schema: {problem}"),
+        };
+        let format = old.entry.schema.format;
+        if format != new.schema.format {
+            let problem = format!("the format changes from {format} to {}", new.schema.format);
+            return Ok(vec![describe(&problem)]);
+        }
+        match new.problems.get(&(old.entry.guid, reader)) {
+            Some(problems) => Ok(problems.iter().take(PROBLEMS_MAX).map(describe).collect()),
+            None => ask(Task::Check(old.entry.guid, reader), self.resolve_old(old.entry)?),
+        }
+    }
+}
+
+fn require_as_proposed(proposal: &Proposal, id: SchemaId, version: i32) -> Result<(), Error> {
+    if proposal.id.is_some_and(|it| it != id) || proposal.version.is_some_and(|it| it != version) {
+        refuse!(NotPermitted, "An id or a version can only be chosen in the mode IMPORT.");
+    }
+    Ok(())
+}
+
+/// Serializers know only their schema, so a request without metadata or data rules matches any.
+fn matches_apart_from_text(new: &Schema, old: &Schema) -> bool {
+    new.format == old.format
+        && BTreeSet::from_iter(&new.references) == BTreeSet::from_iter(&old.references)
+        && (new.metadata.is_none() || new.metadata == old.metadata)
+        && (new.rule_set.is_none() || new.rule_set == old.rule_set)
+}

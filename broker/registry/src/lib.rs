@@ -1,0 +1,50 @@
+//! The rules of the schema registry, which has Confluent's REST API and record format.
+//!
+//! This crate does no I/O and parses no schema. The caller replays the topic `_schemas` with
+//! [`Registry::apply`], and calls [`Registry::handle`] until a [`Request`] has its answer:
+//!
+//! ```text
+//! Step::Answer   send it
+//! Step::Ask      release the state, call Findings::learn, and handle the request again
+//! Step::Write    append the records if the log ends where the state does, and send the answer;
+//!                otherwise read on, and handle the request again
+//! ```
+//!
+//! Invariants:
+//! - Only records change the state. Handling a request needs no exclusive access to it.
+//! - An id never stands for two schemas, even after its schema was deleted and compacted away.
+//! - A record that is not understood is neither overwritten nor deleted.
+
+#![forbid(unsafe_code)]
+
+mod error;
+mod findings;
+mod handle;
+mod record;
+mod request;
+mod rights;
+mod schema;
+mod settings;
+mod state;
+#[cfg(test)]
+mod tests;
+mod versions;
+
+pub use error::{Code, Error};
+pub use findings::{Findings, Parser, Question, Texts};
+pub use handle::{Step, Verdict, Write};
+pub use record::{Record, Skipped};
+pub use request::{BODY_BYTES_MAX, Request};
+pub use rights::{Right, topic_of};
+pub use schema::{
+    Format, Guid, Import, Metadata, Reference, Registered, Resolved, Schema, SchemaId,
+    SubjectVersion,
+};
+pub use settings::{Level, Mode};
+pub use state::{Registry, Statistics};
+
+/// What users and operators are told when the state has reached its limit.
+pub const FULL: &str = "The schema registry is full: it holds half of the broker's --memory, and \
+                        at most 512 MiB. Delete unused subjects permanently, or raise --memory.";
+/// The media type of requests and answers.
+pub const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";

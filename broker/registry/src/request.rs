@@ -1,0 +1,362 @@
+//! Turns an HTTP request into a typed one, and says which right it needs.
+
+use std::str::FromStr;
+
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::{Code, Error, refuse};
+use crate::record::has_context;
+use crate::rights::{Right, topic_of};
+use crate::schema::{Guid, Schema, SchemaId};
+use crate::settings::{Config, Mode};
+use crate::versions::Show;
+
+/// The largest body in bytes. It exceeds the largest record, to allow for white space and base64.
+pub const BODY_BYTES_MAX: usize = 2 << 20;
+/// The longest subject in bytes: enough for a topic's name and the full name of a type.
+const SUBJECT_BYTES_MAX: usize = 1000;
+/// The first segments of the API's paths, including those that only get an error.
+const ROOTS: [&str; 9] = [
+    "subjects",
+    "schemas",
+    "compatibility",
+    "config",
+    "mode",
+    "contexts",
+    "exporters",
+    "associations",
+    "dek-registry",
+];
+
+/// A well-formed request.
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub(crate) call: Call,
+    pub(crate) options: Options,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Call {
+    Formats,
+    Contexts,
+    Subjects,
+    Schemas,
+    Id(SchemaId, IdCall),
+    Guid(Guid),
+    Subject(String, SubjectCall),
+    /// Concerns a subject's settings, or the global ones.
+    Settings(Option<String>, SettingsCall),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum IdCall {
+    Schema,
+    Text,
+    Subjects,
+    Versions,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum SubjectCall {
+    Versions,
+    Version(Which),
+    Text(Which),
+    Referrers(Which),
+    LatestWithMetadata,
+    LookUp(Proposal),
+    /// Without a version, the level decides which versions count.
+    Check(Proposal, Option<Which>),
+    Register(Proposal),
+    Delete,
+    DeleteVersion(Which),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum SettingsCall {
+    GetConfig,
+    SetConfig(Config),
+    DeleteConfig,
+    GetMode,
+    SetMode(Mode),
+    DeleteMode,
+}
+
+/// A version as a request names it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Which {
+    Latest,
+    Number(i32),
+}
+
+/// A schema in a request.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Proposal {
+    pub id: Option<SchemaId>,
+    pub version: Option<i32>,
+    #[serde(flatten)]
+    pub schema: Schema,
+}
+
+/// The query's parameters.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Options {
+    deleted: bool,
+    deleted_only: bool,
+    pub latest_only: bool,
+    pub normalize: bool,
+    pub permanent: bool,
+    pub force: bool,
+    pub default_to_global: bool,
+    pub serialized: bool,
+    pub prefix: String,
+    pub offset: usize,
+    pub limit: Option<usize>,
+    /// The names of the properties to search for, in the order of `values`.
+    pub keys: Vec<String>,
+    pub values: Vec<String>,
+}
+
+impl Request {
+    /// Whether a path of the HTTP port belongs to the registry.
+    pub fn is_for_registry(path: &str) -> bool {
+        segments(path).next().is_some_and(|root| ROOTS.contains(&root))
+    }
+
+    /// Parses a request. The path and the query are still percent-encoded.
+    pub fn parse(method: &str, path: &str, query: &str, body: &[u8]) -> Result<Self, Error> {
+        if body.len() > BODY_BYTES_MAX {
+            refuse!(TooLarge, "The request is larger than {BODY_BYTES_MAX} bytes.");
+        }
+        let path: Vec<&str> = segments(path).collect();
+        Ok(Self { call: route(method, &path, body)?, options: Options::parse(query)? })
+    }
+
+    /// Whether the request asks for the schema of an id or a GUID. That schema never changes, so a
+    /// state that is out of date may answer, unless it gives an error.
+    pub fn is_by_id(&self) -> bool {
+        matches!(self.call, Call::Id(_, IdCall::Schema | IdCall::Text) | Call::Guid(_))
+    }
+
+    /// The right that the path demands. Lists, ids and references are checked as they are found.
+    pub(crate) fn right(&self) -> Option<Right<'_>> {
+        match &self.call {
+            Call::Formats | Call::Contexts | Call::Subjects | Call::Schemas => None,
+            Call::Id(..) | Call::Guid(_) => None,
+            Call::Subject(subject, call) => Some(call.right(topic_of(subject))),
+            Call::Settings(subject, SettingsCall::GetConfig | SettingsCall::GetMode) => {
+                subject.as_deref().map(topic_of).map(Right::Read)
+            }
+            Call::Settings(Some(subject), _) => Some(Right::Configure(topic_of(subject))),
+            Call::Settings(None, _) => Some(Right::ConfigureCluster),
+        }
+    }
+}
+
+impl SubjectCall {
+    fn right<'a>(&self, topic: &'a str) -> Right<'a> {
+        match self {
+            Self::Versions
+            | Self::Version(_)
+            | Self::Text(_)
+            | Self::Referrers(_)
+            | Self::LatestWithMetadata
+            | Self::LookUp(_)
+            | Self::Check(..) => Right::Read(topic),
+            Self::Register(_) => Right::Write(topic),
+            Self::Delete | Self::DeleteVersion(_) => Right::Delete(topic),
+        }
+    }
+}
+
+/// An empty segment within the path is kept, so that an empty subject does not change the route.
+fn segments(path: &str) -> impl Iterator<Item = &str> {
+    path.trim_matches('/').split('/')
+}
+
+fn route(method: &str, path: &[&str], body: &[u8]) -> Result<Call, Error> {
+    let unknown = || {
+        let path = path.join("/");
+        Error::new(Code::NotFound, format!("The registry has no request {method} /{path}."))
+    };
+    Ok(match (method, path) {
+        ("GET", ["subjects"]) => Call::Subjects,
+        ("GET", ["schemas"]) => Call::Schemas,
+        ("GET", ["schemas", "types"]) => Call::Formats,
+        ("GET", ["schemas", "guids", guid]) => Call::Guid(parse("GUID", guid)?),
+        ("GET", ["schemas", "ids", id, rest @ ..]) => {
+            let call = match rest {
+                [] => IdCall::Schema,
+                ["schema"] => IdCall::Text,
+                ["subjects"] => IdCall::Subjects,
+                ["versions"] => IdCall::Versions,
+                _ => return Err(unknown()),
+            };
+            Call::Id(SchemaId(parse("id", id)?), call)
+        }
+        (_, ["subjects", name, rest @ ..]) => {
+            let call = match (method, rest) {
+                ("GET", ["versions"]) => SubjectCall::Versions,
+                ("GET", ["versions", it]) => SubjectCall::Version(which(it)?),
+                ("GET", ["versions", it, "schema"]) => SubjectCall::Text(which(it)?),
+                ("GET", ["versions", it, "referencedby"]) => SubjectCall::Referrers(which(it)?),
+                ("GET", ["metadata"]) => SubjectCall::LatestWithMetadata,
+                ("POST", []) => SubjectCall::LookUp(proposal(body)?),
+                ("POST", ["versions"]) => SubjectCall::Register(proposal(body)?),
+                ("DELETE", []) => SubjectCall::Delete,
+                ("DELETE", ["versions", it]) => SubjectCall::DeleteVersion(which(it)?),
+                _ => return Err(unknown()),
+            };
+            Call::Subject(subject(name)?, call)
+        }
+        ("POST", ["compatibility", "subjects", name, "versions", rest @ ..]) if rest.len() <= 1 => {
+            let version = rest.first().copied().map(which).transpose()?;
+            Call::Subject(subject(name)?, SubjectCall::Check(proposal(body)?, version))
+        }
+        (_, [root @ ("config" | "mode"), rest @ ..]) if rest.len() <= 1 => {
+            let call = match (method, *root) {
+                ("GET", "config") => SettingsCall::GetConfig,
+                ("PUT", "config") => SettingsCall::SetConfig(config(body)?),
+                ("DELETE", "config") => SettingsCall::DeleteConfig,
+                ("GET", "mode") => SettingsCall::GetMode,
+                ("PUT", "mode") => SettingsCall::SetMode(mode(body)?),
+                ("DELETE", "mode") => SettingsCall::DeleteMode,
+                _ => return Err(unknown()),
+            };
+            Call::Settings(rest.first().copied().map(subject).transpose()?, call)
+        }
+        ("GET", ["contexts"]) => Call::Contexts,
+        (_, ["contexts", ..]) => return Err(Error::unsupported("contexts")),
+        (_, ["exporters", ..]) => return Err(Error::unsupported("exporters")),
+        (_, ["dek-registry", ..]) => return Err(Error::unsupported("data rules and their keys")),
+        // Serializers ask for associations first, and use the topic's name only after a 404.
+        (_, ["associations", ..]) => {
+            return Err(Error { code: Code::NotFound, ..Error::unsupported("associations") });
+        }
+        _ => return Err(unknown()),
+    })
+}
+
+impl Options {
+    fn parse(query: &str) -> Result<Self, Error> {
+        let mut options = Self::default();
+        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+            // Python's client sends `True`, and spells `deletedOnly` in its own way.
+            let flag = || parse::<bool>(&name, &value.to_lowercase());
+            match &*name {
+                "deleted" => options.deleted = flag()?,
+                "deletedOnly" | "deleted_only" => options.deleted_only = flag()?,
+                "latestOnly" => options.latest_only = flag()?,
+                "normalize" => options.normalize = flag()?,
+                "permanent" => options.permanent = flag()?,
+                "force" => options.force = flag()?,
+                "defaultToGlobal" => options.default_to_global = flag()?,
+                "format" if value == "serialized" => options.serialized = true,
+                "format" if !value.is_empty() => {
+                    return Err(Error::unsupported(&format!("format={value}")));
+                }
+                "ruleType" => return Err(Error::unsupported("data rules")),
+                // Beside an id, a subject only selects the context.
+                "subject" => _ = without_context(&value)?,
+                "subjectPrefix" => {
+                    let in_any_context = value.strip_prefix(":*:");
+                    options.prefix = without_context(in_any_context.unwrap_or(&value))?.to_owned();
+                }
+                "offset" => options.offset = parse(&name, &value)?,
+                // A negative limit means none.
+                "limit" => options.limit = parse::<i64>(&name, &value)?.try_into().ok(),
+                "key" => options.keys.push(value.to_string()),
+                "value" => options.values.push(value.to_string()),
+                _ => {}
+            }
+        }
+        if options.keys.len() != options.values.len() {
+            refuse!(BadRequest, "The parameters 'key' and 'value' must come in pairs.");
+        }
+        Ok(options)
+    }
+
+    pub fn show(&self) -> Show {
+        match (self.deleted_only, self.deleted) {
+            (true, _) => Show::Deleted,
+            (false, true) => Show::All,
+            (false, false) => Show::Live,
+        }
+    }
+}
+
+fn parse<T: FromStr>(name: &str, text: &str) -> Result<T, Error> {
+    text.parse()
+        .map_err(|_| Error::new(Code::BadRequest, format!("'{text}' is invalid as {name}.")))
+}
+
+fn which(segment: &str) -> Result<Which, Error> {
+    match segment.parse::<i32>() {
+        Ok(number @ 1..) => Ok(Which::Number(number)),
+        _ if matches!(segment, "latest" | "-1") => Ok(Which::Latest),
+        _ => {
+            refuse!(InvalidVersion, "A version is a positive number or 'latest', not '{segment}'.")
+        }
+    }
+}
+
+/// Removes the name of the default context, and refuses any other.
+fn without_context(subject: &str) -> Result<&str, Error> {
+    let subject = subject.strip_prefix(":.:").unwrap_or(subject);
+    if has_context(subject) { Err(Error::unsupported("contexts")) } else { Ok(subject) }
+}
+
+fn subject(segment: &str) -> Result<String, Error> {
+    let decoded = percent_decode_str(segment).decode_utf8().unwrap_or_default();
+    let name = without_context(&decoded)?;
+    if name.is_empty() || name.len() > SUBJECT_BYTES_MAX || name.contains(char::is_control) {
+        refuse!(
+            InvalidSubject,
+            "A subject has 1 to {SUBJECT_BYTES_MAX} bytes of UTF-8, without control characters."
+        );
+    }
+    Ok(name.to_owned())
+}
+
+/// Parses a body. `code` is for valid JSON of the wrong shape.
+fn json<T: DeserializeOwned>(body: &[u8], code: Code) -> Result<T, Error> {
+    serde_json::from_slice(body).map_err(|error| {
+        let code = if error.is_data() { code } else { Code::BadRequest };
+        Error::new(code, format!("The request's body is invalid: {error}."))
+    })
+}
+
+fn proposal(body: &[u8]) -> Result<Proposal, Error> {
+    let Proposal { id, version, mut schema } = json(body, Code::InvalidSchema)?;
+    for reference in &mut schema.references {
+        reference.subject = without_context(&reference.subject)?.to_owned();
+    }
+    // Clients send 0 or -1 for none.
+    Ok(Proposal { id: id.filter(|id| id.0 > 0), version: version.filter(|it| *it > 0), schema })
+}
+
+fn config(body: &[u8]) -> Result<Config, Error> {
+    #[derive(Deserialize)]
+    struct Body {
+        compatibility: Option<String>,
+        #[serde(flatten)]
+        config: Config,
+    }
+    let Body { compatibility, mut config } = json(body, Code::InvalidLevel)?;
+    if let Some(name) = config.unsupported() {
+        return Err(Error::unsupported(&format!("the setting '{name}'")));
+    }
+    if let Some(name) = compatibility {
+        config.level = Some(name.parse()?);
+    }
+    Ok(config)
+}
+
+fn mode(body: &[u8]) -> Result<Mode, Error> {
+    #[derive(Deserialize)]
+    struct Body {
+        mode: String,
+    }
+    json::<Body>(body, Code::InvalidMode)?.mode.parse()
+}

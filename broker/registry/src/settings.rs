@@ -1,0 +1,133 @@
+//! The configuration and the mode. Each exists globally, and a subject can have its own.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::error::{Code, Error};
+
+/// What a new version must be compatible with. It is displayed as the API spells it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Level {
+    /// Nothing is checked.
+    None,
+    /// The new version reads the data of the latest one.
+    #[default]
+    Backward,
+    /// The new version reads the data of all versions.
+    BackwardTransitive,
+    /// The latest version reads the data of the new one.
+    Forward,
+    /// All versions read the data of the new one.
+    ForwardTransitive,
+    /// Both `Backward` and `Forward`.
+    Full,
+    /// Both `BackwardTransitive` and `ForwardTransitive`.
+    FullTransitive,
+}
+
+/// Which of two versions reads the other's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reader {
+    New,
+    Old,
+}
+
+impl Level {
+    pub(crate) fn readers(self) -> &'static [Reader] {
+        match self {
+            Self::None => &[],
+            Self::Backward | Self::BackwardTransitive => &[Reader::New],
+            Self::Forward | Self::ForwardTransitive => &[Reader::Old],
+            Self::Full | Self::FullTransitive => &[Reader::New, Reader::Old],
+        }
+    }
+
+    pub(crate) fn is_transitive(self) -> bool {
+        matches!(self, Self::BackwardTransitive | Self::ForwardTransitive | Self::FullTransitive)
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+impl FromStr for Level {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<Self, Error> {
+        Self::deserialize(Value::from(name.to_uppercase())).map_err(|error| {
+            Error::new(Code::InvalidLevel, format!("The compatibility level is invalid: {error}."))
+        })
+    }
+}
+
+/// Which changes are accepted. It is displayed as the API spells it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Mode {
+    /// The registry checks new versions and gives them their ids.
+    #[default]
+    ReadWrite,
+    /// Only the mode can be changed.
+    ReadOnly,
+    /// Like `ReadOnly`. As the global mode, it overrides the modes of the subjects.
+    #[serde(rename = "READONLY_OVERRIDE")]
+    ReadOnlyOverride,
+    /// New versions bring their ids, and are stored without a check.
+    Import,
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+impl FromStr for Mode {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<Self, Error> {
+        Self::deserialize(Value::from(name.to_uppercase())).map_err(|error| {
+            Error::new(Code::InvalidMode, format!("The mode is invalid: {error}."))
+        })
+    }
+}
+
+/// The value of a CONFIG record.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Config {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub normalize: Option<bool>,
+    #[serde(rename = "compatibilityLevel", skip_serializing_if = "Option::is_none")]
+    pub level: Option<Level>,
+    #[serde(flatten)]
+    pub other: Map<String, Value>,
+}
+
+impl Config {
+    /// The name of a setting that is switched on, and that Ringlog cannot obey.
+    pub fn unsupported(&self) -> Option<&str> {
+        let is_on = |value: &Value| !matches!(value, Value::Null | Value::Bool(false));
+        let names = self.other.iter().filter(|(_, value)| is_on(value)).map(|(name, _)| name);
+        // Confluent may store a record's own offset and timestamp in its value.
+        names.map(String::as_str).find(|name| !matches!(*name, "offset" | "ts"))
+    }
+}
+
+/// The value of a MODE record.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StoredMode {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    pub mode: Mode,
+    #[serde(flatten)]
+    pub other: Map<String, Value>,
+}

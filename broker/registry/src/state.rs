@@ -1,0 +1,307 @@
+//! The state that results from replaying the topic.
+//!
+//! The replay does not enforce the API's rules. Compaction removes the soft deletion before a
+//! permanent one, and can leave a schema in front of the one that it refers to.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use md5::{Digest, Md5};
+use serde_json::from_slice;
+
+use crate::record::{
+    Key, Record, Remains, Retired, Skipped, StoredKey, StoredVersion, has_context,
+};
+use crate::schema::{Guid, SchemaId, SubjectVersion, to_json};
+use crate::settings::{Config, Mode, StoredMode};
+use crate::versions::{Show, Versions};
+
+/// The bytes of state at which only deletions are accepted: about 300,000 versions of 1 KB.
+const STATE_BYTES_MAX: usize = 512 << 20;
+/// The bytes that a record takes in the indexes.
+const INDEX_BYTES: usize = 400;
+/// The bytes that a retired id takes.
+const RETIRED_BYTES: usize = 48;
+/// How many times larger than their JSON references and metadata are taken to be in memory.
+const PARSED_FACTOR: usize = 16;
+
+/// The registry's state at some offset of its topic.
+#[derive(Debug)]
+pub struct Registry {
+    pub(crate) versions: Versions,
+    configs: BTreeMap<Key, Config>,
+    modes: BTreeMap<Key, StoredMode>,
+    /// The highest id in any record so far, or 0.
+    pub(crate) highest_id: SchemaId,
+    /// The highest id that a NOOP record has retired, or 0.
+    highest_retired_id: SchemaId,
+    /// The ids of removed or unreadable schemas, with the GUID if it is known.
+    pub(crate) retired: BTreeMap<SchemaId, Option<Guid>>,
+    /// The keys that other registries have spelled differently. Each needs its own tombstone.
+    spellings: BTreeMap<Key, BTreeSet<Vec<u8>>>,
+    /// The records that are not understood, by their keys.
+    pub(crate) unreadable: BTreeMap<Vec<u8>, Unreadable>,
+    /// The estimated memory for the last record of each key, by the key's digest.
+    sizes: BTreeMap<[u8; 16], usize>,
+    /// The sum of `sizes`.
+    bytes: usize,
+    bytes_max: usize,
+    /// Whether the replay has stopped for lack of room. Only lookups by id are answered then.
+    pub(crate) is_incomplete: bool,
+}
+
+/// A record that is not understood, and that a change could overwrite or contradict.
+#[derive(Debug)]
+pub(crate) struct Unreadable {
+    pub offset: i64,
+    /// The subject that must not change, or `None` if nothing may change.
+    pub subject: Option<String>,
+    pub id: Option<SchemaId>,
+}
+
+/// Figures for the metrics and for `/health`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Statistics {
+    /// The number of subjects, including soft-deleted ones.
+    pub subjects: usize,
+    /// The number of versions, including soft-deleted ones.
+    pub versions: usize,
+    /// The number of ids that resolve.
+    pub schemas: usize,
+    /// An estimate of the state's memory.
+    pub bytes: usize,
+    /// The number of records that are not understood, and therefore block changes.
+    pub unreadable: usize,
+    /// Whether the state is too large to accept more.
+    pub is_full: bool,
+}
+
+impl Default for Registry {
+    fn default() -> Self {
+        Self::new(STATE_BYTES_MAX)
+    }
+}
+
+impl Registry {
+    /// An empty registry that is full at `bytes_max`, or at 512 MiB. Other writers can exceed that
+    /// limit, so the replay goes on up to twice as much.
+    pub fn new(bytes_max: usize) -> Self {
+        Self {
+            versions: Versions::default(),
+            configs: BTreeMap::new(),
+            modes: BTreeMap::new(),
+            highest_id: SchemaId(0),
+            highest_retired_id: SchemaId(0),
+            retired: BTreeMap::new(),
+            spellings: BTreeMap::new(),
+            unreadable: BTreeMap::new(),
+            sizes: BTreeMap::new(),
+            bytes: 0,
+            bytes_max: bytes_max.min(STATE_BYTES_MAX),
+            is_incomplete: false,
+        }
+    }
+
+    /// The current figures.
+    pub fn statistics(&self) -> Statistics {
+        let bytes = self.bytes + self.retired.len() * RETIRED_BYTES;
+        Statistics {
+            subjects: self.versions.subject_count(),
+            versions: self.versions.count(),
+            schemas: self.versions.schema_count(),
+            bytes,
+            unreadable: self.unreadable.len(),
+            is_full: bytes >= self.bytes_max,
+        }
+    }
+
+    /// Applies the topic's next record. An error is only for the log.
+    pub fn apply(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) -> Result<(), Skipped> {
+        if self.statistics().bytes >= 2 * self.bytes_max {
+            self.is_incomplete = true;
+            return Err(Skipped::Full);
+        }
+        let digest: [u8; 16] = Md5::digest(key).into();
+        self.bytes -= self.sizes.remove(&digest).unwrap_or(0);
+        self.unreadable.remove(key);
+        let Some(value) = value else {
+            return self.apply_tombstone(key);
+        };
+        let applied = self.apply_value(offset, key, value);
+        if let Err(reason) = &applied {
+            self.skip(offset, key, value, reason);
+        }
+        let bytes = INDEX_BYTES + key.len() + value.len() + applied.as_ref().unwrap_or(&0);
+        self.sizes.insert(digest, bytes);
+        self.bytes += bytes;
+        applied.map(drop)
+    }
+
+    fn apply_tombstone(&mut self, spelling: &[u8]) -> Result<(), Skipped> {
+        let key = parse_key(spelling)?.key;
+        match &key {
+            Key::Schema(name) => self.remove_version(name),
+            Key::Config { .. } => _ = self.configs.remove(&key),
+            Key::Mode { .. } => _ = self.modes.remove(&key),
+            Key::DeleteSubject { .. }
+            | Key::ClearSubject { .. }
+            | Key::Noop { .. }
+            | Key::Other => {}
+        }
+        if let Some(spellings) = self.spellings.get_mut(&key) {
+            spellings.remove(spelling);
+            if spellings.is_empty() {
+                self.spellings.remove(&key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes that the value takes in memory beyond its own size.
+    fn apply_value(
+        &mut self,
+        offset: i64,
+        spelling: &[u8],
+        value: &[u8],
+    ) -> Result<usize, Skipped> {
+        let StoredKey { key, seq, .. } = parse_key(spelling)?;
+        if let Some(expected) = seq.filter(|expected| *expected != offset) {
+            return Err(Skipped::Misplaced(expected));
+        }
+        let mut extra_bytes = 0;
+        match &key {
+            Key::Schema(name) => extra_bytes = self.put_version(name, from_slice(value)?)?,
+            Key::Config { .. } => _ = self.configs.insert(key.clone(), from_slice(value)?),
+            Key::Mode { .. } => _ = self.modes.insert(key.clone(), from_slice(value)?),
+            Key::DeleteSubject { subject } => {
+                let last: SubjectVersion = from_slice(value)?;
+                self.versions.soft_delete_up_to(subject, last.version);
+            }
+            Key::ClearSubject { subject } => {
+                let deleted = self.versions.of(subject.as_deref(), Show::Deleted);
+                for name in deleted.map(|it| it.name.clone()).collect::<Vec<_>>() {
+                    self.remove_version(&name);
+                }
+            }
+            Key::Noop { retired: Some(id) } => {
+                self.retire(*id, from_slice::<Retired>(value)?.guid);
+                self.highest_retired_id = self.highest_retired_id.max(*id);
+            }
+            Key::Noop { retired: None } | Key::Other => {
+                if let Some(id) = Remains::of(spelling, value).id {
+                    self.retire(id, None);
+                }
+                return Ok(0);
+            }
+        }
+        if key.to_bytes() != spelling {
+            self.spellings.entry(key).or_default().insert(spelling.to_vec());
+        }
+        Ok(extra_bytes)
+    }
+
+    /// Returns the bytes that the parsed references, metadata and data rules take.
+    fn put_version(
+        &mut self,
+        name: &SubjectVersion,
+        value: StoredVersion,
+    ) -> Result<usize, Skipped> {
+        if value.subject != name.subject || value.version != name.version {
+            return Err(Skipped::Mismatch);
+        }
+        let StoredVersion { id, deleted, .. } = value;
+        let other = to_json(&value.other);
+        let is_nested = value.other.values().any(|it| it.is_array() || it.is_object());
+        let schema = value.into_schema()?;
+        self.remove_version(name);
+        if self.versions.schema(id).is_some_and(|entry| entry.schema != schema) {
+            return Err(Skipped::DuplicateId(id));
+        }
+        self.versions.insert(name, id, schema, deleted, &other);
+        self.retired.remove(&id);
+        self.highest_id = self.highest_id.max(id);
+        Ok(if is_nested { other.len() * PARSED_FACTOR } else { 0 })
+    }
+
+    fn remove_version(&mut self, name: &SubjectVersion) {
+        if let Some(entry) = self.versions.remove(name) {
+            self.retire(entry.id, Some(entry.guid));
+        }
+    }
+
+    fn retire(&mut self, id: SchemaId, guid: Option<Guid>) {
+        let known = self.retired.entry(id).or_default();
+        *known = guid.or(*known);
+        self.highest_id = self.highest_id.max(id);
+    }
+
+    /// Protects a record that was not applied, and its id.
+    fn skip(&mut self, offset: i64, key: &[u8], value: &[u8], reason: &Skipped) {
+        let Remains { keytype, subject, id } = Remains::of(key, value);
+        if let Some(id) = id {
+            self.retire(id, None);
+        }
+        if matches!(reason, Skipped::Context | Skipped::Misplaced(_)) {
+            return;
+        }
+        let subject = match keytype.as_deref() {
+            // Any new id could be the one in this record.
+            Some("SCHEMA") if id.is_none() => None,
+            Some("SCHEMA" | "CONFIG" | "MODE" | "DELETE_SUBJECT" | "CLEAR_SUBJECT") => subject,
+            _ => return,
+        };
+        self.unreadable.insert(key.to_vec(), Unreadable { offset, subject, id });
+    }
+
+    /// The records that remove `key` from the topic in all its spellings.
+    pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
+        let spellings = self.spellings.get(key).into_iter().flatten().cloned();
+        spellings.chain([key.to_bytes()]).map(|key| Record { key, value: None }).collect()
+    }
+
+    /// The record that preserves the highest id after another registry has removed its schema.
+    pub(crate) fn preserve_highest_id(&self) -> Option<Record> {
+        let id = self.highest_id;
+        let guid = self.retired.get(&id).filter(|_| id > self.highest_retired_id)?;
+        Some(Record::retire(id, *guid))
+    }
+
+    pub(crate) fn own_config(&self, subject: Option<&str>) -> Option<&Config> {
+        self.configs.get(&Key::config(subject))
+    }
+
+    /// The configuration in effect. What a subject does not set comes from the global one.
+    pub(crate) fn config(&self, subject: Option<&str>) -> Config {
+        let mut config = self.own_config(None).cloned().unwrap_or_default();
+        if let Some(own) = self.own_config(subject) {
+            config.level = own.level.or(config.level);
+            config.normalize = own.normalize.or(config.normalize);
+            config.other.extend(own.other.clone().into_iter().filter(|(_, it)| !it.is_null()));
+        }
+        config.level.get_or_insert_default();
+        config
+    }
+
+    pub(crate) fn own_mode(&self, subject: Option<&str>) -> Option<&StoredMode> {
+        self.modes.get(&Key::mode(subject))
+    }
+
+    /// The mode in effect.
+    pub(crate) fn mode(&self, subject: Option<&str>) -> Mode {
+        let global = self.own_mode(None).map(|it| it.mode).unwrap_or_default();
+        match self.own_mode(subject) {
+            Some(own) if global != Mode::ReadOnlyOverride => own.mode,
+            _ => global,
+        }
+    }
+}
+
+fn parse_key(spelling: &[u8]) -> Result<StoredKey, Skipped> {
+    let stored: StoredKey = from_slice(spelling)?;
+    if stored.key.subject().is_some_and(has_context) {
+        return Err(Skipped::Context);
+    }
+    if stored.magic > stored.key.magic() {
+        return Err(Skipped::Magic(stored.magic));
+    }
+    Ok(stored)
+}

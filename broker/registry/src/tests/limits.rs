@@ -1,0 +1,55 @@
+//! The limits on schemas, references and the state.
+
+use serde_json::json;
+
+use super::{Log, Node};
+use crate::{Code, Registry};
+
+fn register(subject: usize, bytes: usize) -> String {
+    format!(r#"POST /subjects/{subject}/versions {{"schema":"{subject}{}"}}"#, "x".repeat(bytes))
+}
+
+#[test]
+fn a_schema_must_fit_a_batch() {
+    let error = Node::default().call(&mut Log::default(), &register(0, 1_000_000)).unwrap_err();
+    assert_eq!(error.code, Code::TooLarge);
+    assert_eq!(error.status(), 422);
+}
+
+#[test]
+fn a_chain_of_references_has_at_most_100_steps() {
+    let log = &mut Log::default();
+    let mut node = Node::default();
+    node.call(log, &register(0, 1)).unwrap();
+    for step in 1..=101 {
+        let previous = (step - 1).to_string();
+        let reference = json!({ "name": previous, "subject": previous, "version": 1 });
+        let body = json!({ "schema": "x", "references": [reference] });
+        let answer = node.call(log, &format!("POST /subjects/{step}/versions {body}"));
+        assert_eq!(answer.err().map(|it| it.code), (step == 101).then_some(Code::TooLarge));
+    }
+}
+
+#[test]
+fn a_full_registry_has_room_again_after_a_deletion() {
+    let log = &mut Log::default();
+    let mut node = Node { registry: Registry::new(10_000), end: 0 };
+    node.call(log, &register(0, 10_000)).unwrap();
+    assert_eq!(node.call(log, &register(1, 1)).unwrap_err().code, Code::NotPermitted);
+    node.call(log, "DELETE /subjects/0").unwrap();
+    node.call(log, "DELETE /subjects/0?permanent=true").unwrap();
+    node.call(log, &register(1, 1)).unwrap();
+}
+
+#[test]
+fn a_topic_that_does_not_fit_serves_only_the_ids_that_were_read() {
+    let log = &mut Log::default();
+    for subject in 0..3 {
+        Node::default().call(log, &register(subject, 10_000)).unwrap();
+    }
+    let mut node = Node { registry: Registry::new(10_000), end: 0 };
+    node.call(log, "GET /schemas/ids/2").unwrap();
+    for line in ["GET /schemas/ids/3", "GET /subjects", "DELETE /subjects/0"] {
+        assert_eq!(node.call(log, line).unwrap_err().code, Code::Store, "{line}");
+    }
+}

@@ -1,0 +1,117 @@
+//! A log and a parser for the tests.
+
+mod limits;
+mod simulation;
+mod stories;
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::{
+    Code, Error, Findings, Parser, Record, Registry, Request, Resolved, Right, Step, Texts,
+};
+
+/// A format whose schemas are lists of words. A reader needs all its words from the writer, and
+/// the word `@name` needs an import.
+struct Words;
+
+impl Parser for Words {
+    fn parse(&mut self, schema: &Resolved) -> Result<Texts, Error> {
+        let mut words: Vec<&str> = schema.text.split_whitespace().collect();
+        let mut needed = words.iter().filter_map(|word| word.strip_prefix('@'));
+        if !needed.all(|name| schema.imports.iter().any(|import| import.name == name)) {
+            return Err(Error::new(Code::InvalidSchema, "An import is missing."));
+        }
+        let stored = words.join(" ");
+        words.sort_unstable();
+        Ok(Texts { stored, normalized: words.join(" ") })
+    }
+
+    fn check(&mut self, reader: &Resolved, writer: &Resolved) -> Result<Vec<String>, Error> {
+        let written: Vec<&str> = writer.text.split_whitespace().collect();
+        let missing = reader.text.split_whitespace().filter(|word| !written.contains(word));
+        Ok(missing.map(|word| format!("no {word}")).collect())
+    }
+
+    fn serialize(&mut self, schema: &Resolved) -> Result<String, Error> {
+        let texts = schema.imports.iter().map(|import| &import.text).chain([&schema.text]);
+        Ok(texts.map(|text| format!("<{text}>")).collect::<Vec<_>>().concat())
+    }
+}
+
+/// Parses `METHOD /path?query body`.
+fn request(line: &str) -> Result<Request, Error> {
+    let (method, rest) = line.split_once(' ').unwrap();
+    let (target, body) = rest.split_once(' ').unwrap_or((rest, ""));
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    assert!(Request::is_for_registry(path));
+    Request::parse(method, path, query, body.as_bytes())
+}
+
+#[derive(Default)]
+struct Log {
+    records: BTreeMap<i64, Record>,
+    end: i64,
+}
+
+impl Log {
+    fn append(&mut self, records: Vec<Record>) {
+        for record in records {
+            self.records.insert(self.end, record);
+            self.end += 1;
+        }
+    }
+
+    /// Keeps the last record of each key, unless that is a tombstone before `horizon`.
+    fn compact(&mut self, horizon: i64) {
+        let mut last = BTreeMap::new();
+        for (offset, record) in &self.records {
+            last.insert(record.key.clone(), *offset);
+        }
+        self.records.retain(|offset, record| {
+            last[&record.key] == *offset && (record.value.is_some() || *offset >= horizon)
+        });
+    }
+}
+
+#[derive(Default)]
+struct Node {
+    registry: Registry,
+    end: i64,
+}
+
+impl Node {
+    fn read(&mut self, log: &Log, end: i64) {
+        for (offset, record) in log.records.range(self.end..end) {
+            _ = self.registry.apply(*offset, &record.key, record.value.as_deref());
+        }
+        self.end = end;
+    }
+
+    fn call(&mut self, log: &mut Log, line: &str) -> Result<Value, Error> {
+        self.call_as(log, line, &|_| true)
+    }
+
+    fn call_as(
+        &mut self,
+        log: &mut Log,
+        line: &str,
+        allows: &dyn Fn(Right<'_>) -> bool,
+    ) -> Result<Value, Error> {
+        self.read(log, log.end);
+        let request = request(line)?;
+        let mut findings = Findings::default();
+        let answer = loop {
+            match self.registry.handle(&request, allows, &findings)? {
+                Step::Answer(answer) => break answer,
+                Step::Ask(question) => findings.learn(question, &mut Words)?,
+                Step::Write(write) => {
+                    log.append(write.records);
+                    break write.answer;
+                }
+            }
+        };
+        Ok(serde_json::from_str(&answer).unwrap_or_else(|_| answer.as_str().into()))
+    }
+}

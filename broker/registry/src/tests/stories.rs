@@ -1,0 +1,85 @@
+//! Runs the stories in `stories/`. An empty line starts a new story. The other lines are:
+//!
+//! ```text
+//! METHOD /path body -> JSON      the answer, whose objects may have more fields
+//! METHOD /path body -> !40401    the error's code, and optionally a part of its message
+//! record KEY VALUE               another registry appends a record, or without a value a tombstone
+//! wrote KEY VALUE                the log has exactly these bytes
+//! compact                        the log is compacted, and replayed from its start
+//! rights Read("a") ...           the user has only these rights from now on
+//! ```
+
+use serde_json::Value;
+
+use super::{Log, Node};
+use crate::{Record, Right};
+
+fn record(text: &str) -> Record {
+    match text.split_once(' ') {
+        Some((key, value)) => Record { key: key.into(), value: Some(value.into()) },
+        None => Record { key: text.into(), value: None },
+    }
+}
+
+fn fits(actual: &Value, expected: &Value) -> bool {
+    match (actual, expected) {
+        (Value::Object(_), Value::Object(fields)) => {
+            fields.iter().all(|(name, value)| fits(&actual[name], value))
+        }
+        (Value::Array(actual), Value::Array(expected)) => {
+            actual.len() == expected.len() && actual.iter().zip(expected).all(|(a, b)| fits(a, b))
+        }
+        _ => actual == expected,
+    }
+}
+
+/// The lines of a story that do not hold.
+fn failures(story: &str) -> Vec<String> {
+    let mut log = Log::default();
+    let mut node = Node::default();
+    let mut rights: Option<&str> = None;
+    let mut failures = Vec::new();
+    for line in story.lines() {
+        match line.split_once(' ').unwrap_or((line, "")) {
+            ("#", _) => {}
+            ("record", text) => log.append(vec![record(text)]),
+            ("wrote", text) if log.records.values().any(|it| *it == record(text)) => {}
+            ("wrote", _) => failures.push(line.to_owned()),
+            ("rights", list) => rights = Some(list),
+            ("compact", _) => {
+                log.compact(log.end);
+                node = Node::default();
+            }
+            _ => {
+                let (call, expected) = line.split_once(" -> ").expect(line);
+                let allows =
+                    |it: Right<'_>| rights.is_none_or(|all| all.contains(&format!("{it:?}")));
+                let actual = node.call_as(&mut log, call, &allows);
+                let (code, words) = expected.split_once(' ').unwrap_or((expected, ""));
+                let holds = match &actual {
+                    Ok(answer) => expected.parse::<Value>().is_ok_and(|it| fits(answer, &it)),
+                    Err(it) => code == format!("!{}", it.code as u16) && it.message.contains(words),
+                };
+                if !holds {
+                    failures.push(format!("{line}\n    but got {actual:?}"));
+                }
+            }
+        }
+    }
+    failures
+}
+
+fn check(stories: &str) {
+    let failures: Vec<String> = stories.split("\n\n").flat_map(failures).collect();
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+}
+
+#[test]
+fn requests() {
+    check(include_str!("stories/requests.txt"));
+}
+
+#[test]
+fn records() {
+    check(include_str!("stories/records.txt"));
+}

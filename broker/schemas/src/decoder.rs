@@ -1,0 +1,132 @@
+//! Makes the keys and values readable that name a schema.
+//!
+//! Invariant: a payload that cannot be decoded keeps its bytes, and gets the reason.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ringlog_client::{Decoded, Header, Message, Payload, Undecodable, now};
+use ringlog_registry::{Format, Resolved, SchemaId, topic_of};
+
+use crate::format::shortened;
+use crate::source::{Cache, resolve, text_bytes};
+use crate::{Error, SchemaName, Source, SourceError, Workers, framing};
+
+/// The largest payload that is decoded, in bytes. It is Kafka's default limit for a message.
+const PAYLOAD_BYTES_MAX: usize = 1 << 20;
+/// How long a schema is not tried again after it has ended a child.
+const BAN_TIME: Duration = Duration::from_secs(60);
+const KEY_HEADER: &str = "__key_schema_id";
+const VALUE_HEADER: &str = "__value_schema_id";
+
+type Schemas = Mutex<Cache<Arc<Resolved>>>;
+
+/// Decodes messages with the schemas of one registry.
+pub struct Decoder<'a> {
+    workers: Workers,
+    source: Box<dyn Source + 'a>,
+    /// Keys have their own cache, so that binary keys do not use up the requests for values.
+    keys: Schemas,
+    values: Schemas,
+    subjects: Mutex<Cache<Arc<[String]>>>,
+}
+
+/// A schema's name, and the data for its format.
+struct Framed {
+    name: SchemaName,
+    data: Vec<u8>,
+}
+
+impl<'a> Decoder<'a> {
+    /// A decoder that has fetched nothing yet. It keeps what it fetches, so users with different
+    /// rights must not share it.
+    pub fn new(workers: Workers, source: impl Source + 'a) -> Self {
+        let schemas = || Mutex::new(Cache::new(|it: &Arc<Resolved>| text_bytes(it)));
+        let subjects = Cache::new(|it: &Arc<[String]>| it.iter().map(String::len).sum());
+        Decoder {
+            workers,
+            source: Box::new(source),
+            keys: schemas(),
+            values: schemas(),
+            subjects: Mutex::new(subjects),
+        }
+    }
+
+    /// Sets [`Payload::decoded`] for the key and the value of a message, if they name a schema.
+    /// This can block for several seconds.
+    pub fn decode(&self, topic: &str, message: &mut Message) {
+        if let Some(key) = &mut message.key {
+            // Each `long` from 0 to 2^56 begins like a payload with an id.
+            let is_id = |id| key.size != size_of::<i64>() || self.is_for_keys(id, topic);
+            let framed =
+                by_header(&message.headers, KEY_HEADER, key).or_else(|| by_prefix(key, is_id));
+            key.decoded = framed.map(|it| self.decode_payload(&self.keys, key, &it));
+        }
+        if let Some(value) = &mut message.value {
+            let framed = by_header(&message.headers, VALUE_HEADER, value)
+                .or_else(|| by_prefix(value, |_| true));
+            value.decoded = framed.map(|it| self.decode_payload(&self.values, value, &it));
+        }
+    }
+
+    /// Whether the schema's subject is that of the topic's keys, or is named after no topic.
+    fn is_for_keys(&self, id: SchemaId, topic: &str) -> bool {
+        let fetch = || self.source.subjects(id).map(Arc::from);
+        let subjects = lock(&self.subjects).get(SchemaName::Id(id), now(), fetch);
+        let fits = |it: &str| it.strip_suffix("-key") == Some(topic) || topic_of(it) == it;
+        subjects.is_ok_and(|subjects| subjects.iter().any(|it| fits(it)))
+    }
+
+    fn decode_payload(
+        &self,
+        schemas: &Schemas,
+        payload: &Payload,
+        framed: &Framed,
+    ) -> Result<Decoded, Undecodable> {
+        if payload.size > PAYLOAD_BYTES_MAX {
+            return Err(Undecodable("only payloads of up to 1 MiB are decoded".into()));
+        } else if payload.is_cut() {
+            return Err(Undecodable("only the beginning of the payload was read".into()));
+        }
+        let name = framed.name;
+        let fetch = || resolve(&*self.source, &self.source.schema(name)?).map(Arc::new);
+        let resolved = lock(schemas).get(name, now(), fetch).map_err(|why| {
+            Undecodable(shortened(&format!("schema {name} cannot be used: {why}")))
+        })?;
+        let schema = match resolved.format {
+            Format::Avro => format!("Avro schema {name}"),
+            Format::Protobuf => format!("Protobuf schema {name}"),
+            Format::Json => format!("JSON Schema {name}"),
+        };
+        let json = self.workers.decode(&resolved, &framed.data).map_err(|why| {
+            if matches!(why, Error::Limit) {
+                lock(schemas).refuse(name, SourceError::Refused(why.to_string()), now() + BAN_TIME);
+            }
+            Undecodable(format!("{schema} cannot read it: {why}"))
+        })?;
+        Ok(Decoded { schema, json })
+    }
+}
+
+/// Whether a [`Decoder`] may find a schema for the key or the value.
+pub fn names_schema(message: &Message) -> bool {
+    let mut payloads = message.key.iter().chain(&message.value);
+    payloads.any(|it| framing::split_id(&it.bytes).is_some())
+        || message.headers.iter().any(|it| it.name == KEY_HEADER || it.name == VALUE_HEADER)
+}
+
+fn by_header(headers: &[Header], header_name: &str, payload: &Payload) -> Option<Framed> {
+    let header = headers.iter().rfind(|it| it.name == header_name)?;
+    let value = header.value.as_ref().filter(|it| !it.is_cut())?;
+    let (name, message_path) = framing::split_header(&value.bytes)?;
+    Some(Framed { name, data: [message_path, &payload.bytes].concat() })
+}
+
+fn by_prefix(payload: &Payload, is_id: impl FnOnce(SchemaId) -> bool) -> Option<Framed> {
+    let (id, data) = framing::split_id(&payload.bytes)?;
+    is_id(id).then(|| Framed { name: SchemaName::Id(id), data: data.to_vec() })
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

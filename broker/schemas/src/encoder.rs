@@ -1,0 +1,46 @@
+//! Makes keys and values as Confluent's serializers do.
+
+use std::sync::Arc;
+
+use ringlog_registry::{Format, Registered, Resolved, SchemaId};
+
+use crate::format::invalid;
+use crate::source::resolve;
+use crate::{Error, Source, Workers, framing};
+
+/// Encodes JSON with one schema. It accepts the form that a [`Decoder`](crate::Decoder) writes.
+pub struct Encoder {
+    workers: Workers,
+    id: SchemaId,
+    schema: Arc<Resolved>,
+    message: Option<String>,
+}
+
+impl Encoder {
+    /// An encoder for a version of a subject. `message` names a message type of Protobuf, and the
+    /// default is the first one of the file.
+    ///
+    /// # Errors
+    /// A reference cannot be fetched, or `message` is given for another format.
+    pub fn new(
+        workers: Workers,
+        source: &dyn Source,
+        registered: &Registered,
+        message: Option<&str>,
+    ) -> Result<Encoder, Error> {
+        if message.is_some() && registered.schema.format != Format::Protobuf {
+            return Err(invalid!("only a Protobuf schema has message types").into());
+        }
+        let schema = Arc::new(resolve(source, &registered.schema)?);
+        Ok(Encoder { workers, id: registered.id, schema, message: message.map(String::from) })
+    }
+
+    /// The payload for one JSON value. It begins with the schema's id.
+    ///
+    /// # Errors
+    /// The value does not fit the schema, or the child has failed.
+    pub fn encode(&self, json: &str) -> Result<Vec<u8>, Error> {
+        let data = self.workers.encode(&self.schema, json, self.message.clone())?;
+        Ok(framing::with_id(self.id, &data))
+    }
+}

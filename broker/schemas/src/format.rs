@@ -1,0 +1,64 @@
+//! What each format provides. All of it runs in the child process.
+
+use ringlog_registry::{Resolved, Texts};
+use serde::{Deserialize, Serialize};
+
+/// A parsed schema of one format.
+pub(crate) trait Parsed: Sized {
+    /// Parses a schema and its imports.
+    fn parse(schema: &Resolved) -> Result<Self, Invalid>;
+
+    /// The texts that the registry stores, without and with `normalize`.
+    fn texts(&self) -> Result<Texts, Invalid>;
+
+    /// Why this schema cannot read all data of `writer`. The list is empty if it can.
+    fn check(&self, writer: &Self) -> Vec<Incompatibility>;
+}
+
+/// Converts between a schema's data and JSON. The data is all that follows the schema's id.
+pub(crate) trait Codec {
+    /// Returns one line of JSON, which `encode` accepts.
+    fn decode(&self, data: &[u8]) -> Result<String, Invalid>;
+
+    /// `message` names a message type of Protobuf. The default is the first one of the file.
+    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid>;
+}
+
+/// One reason why a reader's schema cannot read a writer's data.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{path}: {reason}")]
+pub(crate) struct Incompatibility {
+    /// The field, such as `Order.lines[].price`.
+    pub path: String,
+    /// It calls the two schemas the reader and the writer.
+    pub reason: String,
+}
+
+/// What is wrong with a schema or with data, for people.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{0}")]
+pub struct Invalid(String);
+
+impl Invalid {
+    /// Keeps only the beginning of the reason, because libraries quote whole schemas and payloads.
+    pub(crate) fn new(reason: impl ToString) -> Invalid {
+        Invalid(shortened(&reason.to_string()))
+    }
+}
+
+impl From<serde_json::Error> for Invalid {
+    fn from(error: serde_json::Error) -> Invalid {
+        Invalid::new(error)
+    }
+}
+
+/// Makes an [`Invalid`] with a formatted reason.
+macro_rules! invalid {
+    ($($reason:tt)+) => { $crate::format::Invalid::new(format_args!($($reason)+)) };
+}
+pub(crate) use invalid;
+
+/// The first 500 characters of a reason.
+pub(crate) fn shortened(reason: &str) -> String {
+    reason.chars().take(500).collect()
+}

@@ -1,0 +1,421 @@
+//! Reads a schema and its references into nodes that each say one thing, whatever the draft. For
+//! example, `{"type": "string", "enum": ["a"]}` becomes all of a type and a list of values.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::rc::Rc;
+
+use boon::Draft;
+use percent_encoding::percent_decode_str;
+use regex_syntax::ast::ErrorKind::{ClassUnclosed, GroupUnclosed, GroupUnopened};
+use regex_syntax::ast::parse::Parser;
+use ringlog_registry::Resolved;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use url::Url;
+
+use crate::format::{Invalid, invalid};
+
+/// The address of a schema that has no `$id`.
+pub(super) const MAIN_URL: &str = "registry:///";
+/// The longest chain of schemas that consist of a `$ref`. A longer one counts as a circle.
+const CHAIN_MAX: usize = 100;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct NodeId(usize);
+
+const ANYTHING: NodeId = NodeId(0);
+const NOTHING: NodeId = NodeId(1);
+
+pub(super) enum Node {
+    Anything,
+    Nothing,
+    Ref(NodeId),
+    Typed(Type, Rc<Keywords>),
+    Values(Vec<Value>),
+    AllOf(Vec<NodeId>),
+    AnyOf(Vec<NodeId>),
+    OneOf(Vec<NodeId>),
+    Not(NodeId),
+    /// An `if`, whose content is not compared.
+    Condition,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Type {
+    Null,
+    Boolean,
+    Integer,
+    Number,
+    String,
+    Array,
+    Object,
+}
+
+impl Type {
+    /// The keywords of this type's lower and upper limits.
+    pub fn limits(self) -> &'static [[&'static str; 2]] {
+        match self {
+            Type::Null | Type::Boolean => &[],
+            Type::Integer | Type::Number => {
+                &[["minimum", "maximum"], ["exclusiveMinimum", "exclusiveMaximum"]]
+            }
+            Type::String => &[["minLength", "maxLength"]],
+            Type::Array => &[["minItems", "maxItems"], ["minContains", "maxContains"]],
+            Type::Object => &[["minProperties", "maxProperties"]],
+        }
+    }
+}
+
+/// In a schema without `type`, these keywords imply one, and so do a type's limits.
+const IMPLIED_TYPES: [(Type, &str); 4] = [
+    (Type::Number, "multipleOf"),
+    (Type::String, "pattern"),
+    (Type::Array, "items prefixItems additionalItems unevaluatedItems uniqueItems"),
+    (
+        Type::Object,
+        "properties patternProperties additionalProperties unevaluatedProperties required \
+         dependencies dependentRequired dependentSchemas",
+    ),
+];
+
+/// The constraints that apply to values of a certain type.
+pub(super) struct Keywords {
+    pub limits: BTreeMap<&'static str, f64>,
+    pub multiple_of: Option<f64>,
+    pub pattern: Option<String>,
+    pub has_unique_items: bool,
+    pub first_items: Vec<NodeId>,
+    pub other_items: NodeId,
+    pub properties: BTreeMap<String, NodeId>,
+    pub pattern_properties: BTreeMap<String, NodeId>,
+    pub other_properties: NodeId,
+    pub required: BTreeSet<String>,
+    /// The properties that have a `default`.
+    pub defaulted: BTreeSet<String>,
+    pub dependent_names: BTreeMap<String, BTreeSet<String>>,
+    pub dependent_schemas: BTreeMap<String, NodeId>,
+}
+
+pub(super) struct Graph {
+    nodes: Vec<Node>,
+    pub main: NodeId,
+    /// The schema and the references that it uses, at the addresses where it expects them.
+    pub documents: HashMap<Url, Value>,
+}
+
+impl Graph {
+    pub fn new(schema: &Resolved) -> Result<Graph, Invalid> {
+        let main = serde_json::from_str(&schema.text)?;
+        let mut imports = BTreeMap::new();
+        for import in &schema.imports {
+            let document = serde_json::from_str::<Value>(&import.text)
+                .map_err(|error| invalid!("the reference {}: {error}", import.name))?;
+            imports.insert(&*import.name, document);
+        }
+        let nodes = vec![Node::Anything, Node::Nothing];
+        let mut loader = Loader { nodes, ..Loader::default() };
+        let main = loader.document(&main, main_url(), "")?;
+        while let Some(link) = loader.links.pop() {
+            let target = loader.follow(&link, &imports)?;
+            loader.nodes[link.node.0] = Node::Ref(target);
+        }
+        let graph = Graph { nodes: loader.nodes, main, documents: loader.documents };
+        if graph.nodes.iter().any(|node| graph.chain(node).nth(CHAIN_MAX).is_some()) {
+            return Err(invalid!("a $ref leads only to other $refs, in a circle"));
+        }
+        Ok(graph)
+    }
+
+    /// The node with this id, or the one to which it refers.
+    pub fn node(&self, id: NodeId) -> &Node {
+        self.chain(&self.nodes[id.0]).last().expect("a chain has its first node")
+    }
+
+    fn chain<'a>(&'a self, first: &'a Node) -> impl Iterator<Item = &'a Node> {
+        std::iter::successors(Some(first), |node| {
+            if let Node::Ref(target) = node { Some(&self.nodes[target.0]) } else { None }
+        })
+    }
+}
+
+fn main_url() -> Url {
+    Url::parse(MAIN_URL).expect("the constant is a URL")
+}
+
+/// A value in a document.
+#[derive(Clone)]
+struct Place<'a> {
+    value: &'a Value,
+    /// Where the value is, for errors.
+    path: String,
+    /// What a relative `$ref` starts from.
+    base: Url,
+    draft: Draft,
+}
+
+impl<'a> Place<'a> {
+    fn child(&self, name: &str, value: &'a Value) -> Place<'a> {
+        Place { value, path: format!("{}/{name}", self.path), ..self.clone() }
+    }
+
+    fn get(&self, keyword: &str) -> Option<Place<'a>> {
+        self.value.get(keyword).map(|value| self.child(keyword, value))
+    }
+
+    fn parse<T: DeserializeOwned>(&self) -> Result<T, Invalid> {
+        T::deserialize(self.value).map_err(|error| invalid!("{}: {error}", self.path))
+    }
+
+    fn read<T: DeserializeOwned>(&self, keyword: &str) -> Result<Option<T>, Invalid> {
+        self.get(keyword).map(|it| it.parse()).transpose()
+    }
+
+    fn members(&self, keyword: &str) -> Result<BTreeMap<String, Place<'a>>, Invalid> {
+        let Some(place) = self.get(keyword) else { return Ok(BTreeMap::new()) };
+        let members = place.value.as_object().ok_or_else(|| place.is_not("an object"))?;
+        Ok(members.iter().map(|(name, value)| (name.clone(), place.child(name, value))).collect())
+    }
+
+    fn address(&self, relative: &str) -> Option<Url> {
+        // Nothing but a fragment can be relative to a URN.
+        self.base.join(relative).or_else(|_| main_url().join(relative)).ok()
+    }
+
+    fn is_not(&self, expected: &str) -> Invalid {
+        invalid!("{} must be {expected}", self.path)
+    }
+}
+
+/// A `$ref` that has not been followed yet. Its target's `$id` may come later in the document.
+struct Link<'a> {
+    node: NodeId,
+    target: String,
+    place: Place<'a>,
+}
+
+#[derive(Default)]
+struct Loader<'a> {
+    nodes: Vec<Node>,
+    loaded: HashMap<*const Value, NodeId>,
+    /// The documents, and the schemas that have an `$id` or an anchor.
+    named: HashMap<Url, Place<'a>>,
+    documents: HashMap<Url, Value>,
+    links: Vec<Link<'a>>,
+}
+
+impl<'a> Loader<'a> {
+    fn document(&mut self, value: &'a Value, url: Url, name: &str) -> Result<NodeId, Invalid> {
+        let draft = value["$schema"].as_str().and_then(Draft::from_url).unwrap_or(Draft::V7);
+        let place = Place { value, path: format!("{name}#"), base: url.clone(), draft };
+        self.documents.insert(url.clone(), value.clone());
+        self.named.insert(url, place.clone());
+        self.schema(place)
+    }
+
+    fn follow(
+        &mut self,
+        link: &Link<'a>,
+        imports: &'a BTreeMap<&str, Value>,
+    ) -> Result<NodeId, Invalid> {
+        let Link { target, place, .. } = link;
+        let missing = || invalid!("{}: {target} is not in the schema or a reference", place.path);
+        let (file, fragment) = target.split_once('#').unwrap_or((target, ""));
+        let url = if file.is_empty() { Some(place.base.clone()) } else { place.address(file) };
+        let mut url = url.ok_or_else(missing)?;
+        if !self.named.contains_key(&url) {
+            let is_meant = |name: &str| {
+                [place.address(name), main_url().join(name).ok()].contains(&Some(url.clone()))
+            };
+            let import = imports.iter().find(|(name, value)| {
+                is_meant(name) || value["$id"].as_str() == Some(url.as_str())
+            });
+            let (name, value) = import.ok_or_else(missing)?;
+            self.document(value, url.clone(), name)?;
+        }
+        let document = &self.named[&url];
+        let pointer = percent_decode_str(fragment).decode_utf8_lossy();
+        let found = if let Some(value) = document.value.pointer(&pointer) {
+            Place { value, path: format!("{}{pointer}", document.path), ..document.clone() }
+        } else {
+            url = document.value["$id"].as_str().and_then(|id| url.join(id).ok()).unwrap_or(url);
+            url.set_fragment(Some(fragment));
+            self.named.get(&url).ok_or_else(missing)?.clone()
+        };
+        self.schema(found)
+    }
+
+    fn schema(&mut self, mut place: Place<'a>) -> Result<NodeId, Invalid> {
+        match place.value {
+            Value::Bool(true) => return Ok(ANYTHING),
+            Value::Bool(false) => return Ok(NOTHING),
+            Value::Object(_) => {}
+            _ => return Err(place.is_not("a schema, which is an object, true or false")),
+        }
+        if let Some(&id) = self.loaded.get(&std::ptr::from_ref(place.value)) {
+            return Ok(id);
+        }
+        self.note_names(&mut place);
+        self.members(&place, "definitions")?;
+        self.members(&place, "$defs")?;
+        let mut parts = Vec::new();
+        if let Some(target) = place.read("$ref")? {
+            let node = self.add(Node::Nothing);
+            self.links.push(Link { node, target, place: place.clone() });
+            parts.push(node);
+        }
+        // Up to draft 7, the keywords beside a `$ref` mean nothing.
+        if parts.is_empty() || place.draft > Draft::V7 {
+            let constraints = self.constraints(&place)?;
+            parts.extend(constraints.into_iter().map(|it| self.add(it)));
+        }
+        let id = match parts[..] {
+            [] => ANYTHING,
+            [only] => only,
+            _ => self.add(Node::AllOf(parts)),
+        };
+        self.loaded.insert(place.value, id);
+        Ok(id)
+    }
+
+    /// Notes the names by which a `$ref` can reach a schema. An `$id` also becomes its base.
+    fn note_names(&mut self, place: &mut Place<'a>) {
+        let id = place.value[if place.draft == Draft::V4 { "id" } else { "$id" }].as_str();
+        let id = id.map(|it| it.trim_end_matches('#').to_string());
+        let anchors = ["$anchor", "$dynamicAnchor"]
+            .map(|keyword| place.value[keyword].as_str().map(|it| format!("#{it}")));
+        for name in [id].into_iter().chain(anchors).flatten() {
+            let Some(url) = place.address(&name) else { continue };
+            if url.fragment().is_none() {
+                place.base = url.clone();
+            }
+            self.named.entry(url).or_insert_with(|| place.clone());
+        }
+    }
+
+    fn constraints(&mut self, place: &Place<'a>) -> Result<Vec<Node>, Invalid> {
+        let keywords = Rc::new(self.keywords(place)?);
+        let typed = |kind| Node::Typed(kind, Rc::clone(&keywords));
+        let mut nodes = Vec::new();
+        match place.get("type") {
+            Some(list) if list.value.is_array() => {
+                let kinds = list.parse::<Vec<Type>>()?.into_iter();
+                nodes.push(Node::AnyOf(kinds.map(|it| self.add(typed(it))).collect()));
+            }
+            Some(kind) => nodes.push(typed(kind.parse()?)),
+            None => {
+                for (kind, names) in IMPLIED_TYPES {
+                    let mut names = names.split(' ').chain(kind.limits().concat());
+                    if names.any(|it| place.value.get(it).is_some()) {
+                        nodes.push(typed(kind));
+                    }
+                }
+            }
+        }
+        nodes.extend(place.read("enum")?.map(Node::Values));
+        nodes.extend(place.read("const")?.map(|it| Node::Values(vec![it])));
+        nodes.extend(self.list(place, "allOf")?.map(Node::AllOf));
+        nodes.extend(self.list(place, "anyOf")?.map(Node::AnyOf));
+        nodes.extend(self.list(place, "oneOf")?.map(Node::OneOf));
+        nodes.extend(self.one(place, "not")?.map(Node::Not));
+        nodes.extend(self.one(place, "if")?.map(|_| Node::Condition));
+        for not_compared in ["then", "else", "contains", "propertyNames"] {
+            self.one(place, not_compared)?;
+        }
+        Ok(nodes)
+    }
+
+    fn keywords(&mut self, place: &Place<'a>) -> Result<Keywords, Invalid> {
+        let [first_items, other_items] = if place.value["items"].is_array() {
+            ["items", "additionalItems"]
+        } else {
+            ["prefixItems", "items"]
+        };
+        let mut defaulted = place.members("properties")?;
+        defaulted.retain(|_, it| it.value.get("default").is_some());
+        let mut keywords = Keywords {
+            limits: limits(place)?,
+            multiple_of: place.read("multipleOf")?,
+            pattern: place.read("pattern")?,
+            has_unique_items: place.read("uniqueItems")?.unwrap_or(false),
+            first_items: self.list(place, first_items)?.unwrap_or_default(),
+            other_items: self.others(place, other_items, "unevaluatedItems")?,
+            properties: self.members(place, "properties")?,
+            pattern_properties: self.members(place, "patternProperties")?,
+            other_properties: self.others(
+                place,
+                "additionalProperties",
+                "unevaluatedProperties",
+            )?,
+            required: place.read("required")?.unwrap_or_default(),
+            defaulted: defaulted.into_keys().collect(),
+            dependent_names: place.read("dependentRequired")?.unwrap_or_default(),
+            dependent_schemas: self.members(place, "dependentSchemas")?,
+        };
+        for (name, dependent) in place.members("dependencies")? {
+            if dependent.value.is_array() {
+                keywords.dependent_names.insert(name, dependent.parse()?);
+            } else {
+                keywords.dependent_schemas.insert(name, self.schema(dependent)?);
+            }
+        }
+        // Dialects of regular expressions differ, but they agree that brackets come in pairs.
+        for pattern in keywords.pattern.iter().chain(keywords.pattern_properties.keys()) {
+            if let Err(error) = Parser::new().parse(pattern)
+                && matches!(error.kind(), ClassUnclosed | GroupUnclosed | GroupUnopened)
+            {
+                return Err(invalid!("{}: {} in the pattern {pattern}", place.path, error.kind()));
+            }
+        }
+        Ok(keywords)
+    }
+
+    /// The schema for the items or properties that have none of their own.
+    fn others(
+        &mut self,
+        place: &Place<'a>,
+        keyword: &str,
+        fallback: &str,
+    ) -> Result<NodeId, Invalid> {
+        Ok(self.one(place, keyword)?.or(self.one(place, fallback)?).unwrap_or(ANYTHING))
+    }
+
+    fn one(&mut self, place: &Place<'a>, keyword: &str) -> Result<Option<NodeId>, Invalid> {
+        place.get(keyword).map(|it| self.schema(it)).transpose()
+    }
+
+    fn list(&mut self, place: &Place<'a>, keyword: &str) -> Result<Option<Vec<NodeId>>, Invalid> {
+        let Some(list) = place.get(keyword) else { return Ok(None) };
+        let items = list.value.as_array().ok_or_else(|| list.is_not("an array"))?;
+        let items = items.iter().enumerate().map(|(index, it)| list.child(&index.to_string(), it));
+        items.map(|it| self.schema(it).map(Some)).collect()
+    }
+
+    fn members(
+        &mut self,
+        place: &Place<'a>,
+        keyword: &str,
+    ) -> Result<BTreeMap<String, NodeId>, Invalid> {
+        place.members(keyword)?.into_iter().map(|(name, it)| Ok((name, self.schema(it)?))).collect()
+    }
+
+    fn add(&mut self, node: Node) -> NodeId {
+        self.nodes.push(node);
+        NodeId(self.nodes.len() - 1)
+    }
+}
+
+fn limits(place: &Place) -> Result<BTreeMap<&'static str, f64>, Invalid> {
+    let mut limits = BTreeMap::new();
+    for &keyword in IMPLIED_TYPES.iter().flat_map(|(kind, _)| kind.limits().as_flattened()) {
+        let limit = match (keyword.strip_prefix("exclusive"), &place.value[keyword]) {
+            // In draft 4, `"exclusiveMinimum": true` qualifies `minimum`.
+            (Some(plain), Value::Bool(true)) => place.read(&plain.to_lowercase())?,
+            (Some(_), Value::Bool(false)) => None,
+            _ => place.read::<f64>(keyword)?,
+        };
+        limits.extend(limit.map(|it| (keyword, it)));
+    }
+    Ok(limits)
+}

@@ -1,0 +1,101 @@
+//! JSON Schema, from draft 4 to 2020-12. The default is draft 7, as in Confluent's registry.
+//!
+//! `graph` decides whether a schema is valid. The library `boon` only validates data, because it
+//! refuses schemas that clients use, such as those with a look-ahead in a pattern.
+//!
+//! Invariant: a `$ref` leads only to the schema itself or to its references. Nothing is fetched.
+
+mod compatibility;
+mod graph;
+#[cfg(test)]
+mod tests;
+
+use std::cell::OnceCell;
+
+use boon::{Compiler, Draft, SchemaIndex, Schemas, SchemeUrlLoader};
+use ringlog_registry::{Resolved, Texts};
+use serde_json::Value;
+
+use self::graph::{Graph, MAIN_URL};
+use crate::format::{Codec, Incompatibility, Invalid, Parsed, invalid};
+use crate::json;
+use crate::tree::Json;
+
+/// A valid schema with its references.
+pub(crate) struct JsonSchema {
+    text: String,
+    graph: Graph,
+    validator: OnceCell<Result<Validator, Invalid>>,
+}
+
+impl Parsed for JsonSchema {
+    fn parse(schema: &Resolved) -> Result<Self, Invalid> {
+        let graph = Graph::new(schema)?;
+        Ok(JsonSchema { text: schema.text.clone(), graph, validator: OnceCell::new() })
+    }
+
+    fn texts(&self) -> Result<Texts, Invalid> {
+        let mut json: Json = self.text.parse()?;
+        let stored = serde_json::to_string(&json)?;
+        sort_keys(&mut json);
+        Ok(Texts { stored, normalized: serde_json::to_string(&json)? })
+    }
+
+    fn check(&self, writer: &Self) -> Vec<Incompatibility> {
+        compatibility::check(&self.graph, &writer.graph)
+    }
+}
+
+impl Codec for JsonSchema {
+    fn decode(&self, data: &[u8]) -> Result<String, Invalid> {
+        Ok(json::compact(data)?)
+    }
+
+    fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+        let validator = self.validator.get_or_init(|| Validator::new(&self.graph));
+        let validator = validator.as_ref().map_err(Invalid::clone)?;
+        let value: Value = serde_json::from_str(json)?;
+        validator.schemas.validate(&value, validator.main).map_err(|error| {
+            let causes: Vec<_> = error.causes.iter().map(ToString::to_string).collect();
+            on_one_line(&causes.join("; "))
+        })?;
+        Ok(json.into())
+    }
+}
+
+struct Validator {
+    schemas: Schemas,
+    main: SchemaIndex,
+}
+
+impl Validator {
+    fn new(graph: &Graph) -> Result<Validator, Invalid> {
+        let mut compiler = Compiler::new();
+        compiler.set_default_draft(Draft::V7);
+        // The default loader reads files. This one knows no scheme.
+        compiler.use_loader(Box::new(SchemeUrlLoader::new()));
+        for (url, document) in &graph.documents {
+            compiler.add_resource(url.as_str(), document.clone()).map_err(Invalid::new)?;
+        }
+        let mut schemas = Schemas::new();
+        let main = compiler.compile(MAIN_URL, &mut schemas).map_err(|error| {
+            on_one_line(&format!("the validator does not support this schema: {error:#}"))
+        })?;
+        Ok(Validator { schemas, main })
+    }
+}
+
+fn on_one_line(reason: &str) -> Invalid {
+    invalid!("{}", reason.lines().map(str::trim).collect::<Vec<_>>().join(" "))
+}
+
+fn sort_keys(json: &mut Json) {
+    match json {
+        Json::Object(object) => {
+            object.sort_keys();
+            object.values_mut().for_each(sort_keys);
+        }
+        Json::Array(items) => items.iter_mut().for_each(sort_keys),
+        Json::Text(_) | Json::Literal(_) => {}
+    }
+}

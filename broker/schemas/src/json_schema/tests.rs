@@ -1,0 +1,118 @@
+use ringlog_registry::Format;
+use serde_json::json;
+
+use super::*;
+use crate::{resolved, rule_table};
+
+fn parse(text: &str, imports: &[(&str, &str)]) -> Result<JsonSchema, Invalid> {
+    JsonSchema::parse(&resolved(Format::Json, text, imports))
+}
+
+fn schema(text: &str) -> JsonSchema {
+    parse(text, &[]).expect(text)
+}
+
+#[test]
+fn the_documented_rules_hold() {
+    rule_table::run(include_str!("rules.txt"), schema);
+}
+
+#[test]
+fn limits_may_only_loosen() {
+    for (kind, min, max) in [
+        ("number", "minimum", "maximum"),
+        ("integer", "exclusiveMinimum", "exclusiveMaximum"),
+        ("string", "minLength", "maxLength"),
+        ("array", "minItems", "maxItems"),
+        ("array", "minContains", "maxContains"),
+        ("object", "minProperties", "maxProperties"),
+    ] {
+        let narrow = schema(&json!({"type": kind, min: 2, max: 3}).to_string());
+        for wide in [json!({"type": kind, min: 1, max: 4}), json!({"type": kind})] {
+            let wide = schema(&wide.to_string());
+            assert_eq!(wide.check(&narrow), []);
+            let found = narrow.check(&wide);
+            assert!(found[0].reason.contains(min) && found[1].reason.contains(max), "{found:?}");
+        }
+    }
+}
+
+/// There are 2^60 ways to the last definition.
+#[test]
+fn shared_definitions_are_compared_once() {
+    let [integer, number] = ["integer", "number"].map(|kind| {
+        let mut all = json!({"60": {"type": kind}});
+        for level in 0..60 {
+            let next = json!({"$ref": format!("#/$defs/{}", level + 1)});
+            all[level.to_string()] = json!({"properties": {"a": next, "b": next}});
+        }
+        schema(&json!({"$ref": "#/$defs/0", "$defs": all}).to_string())
+    });
+    assert_eq!(number.check(&integer), []);
+    assert_eq!(integer.check(&number)[0].path, format!("${}", ".a".repeat(60)));
+}
+
+#[test]
+fn references_are_compared_and_validate_data() {
+    for (id, name) in [
+        ("", "price.json"),
+        ("https://shop.example/a/order.json", "types/price.json"),
+        ("urn:order", "https://shop.example/price.json"),
+    ] {
+        let main = json!({"$id": id, "items": {"$ref": format!("{name}#/definitions/a%20b")}});
+        let price = r#"{"definitions": {"a b": {"$ref": "cents"}}}"#;
+        let [integer, number] = [r#"{"type": "integer"}"#, r#"{"type": "number"}"#]
+            .map(|cents| parse(&main.to_string(), &[("cents", cents), (name, price)]).unwrap());
+        assert_eq!(number.check(&integer), []);
+        assert_eq!(integer.check(&number)[0].path, "$[]");
+        assert_eq!(number.encode("[1.50]", None).unwrap(), b"[1.50]");
+        let reason = integer.encode("[1.50]", None).unwrap_err().to_string();
+        assert!(reason.contains("'/0': want integer"), "{reason}");
+    }
+}
+
+#[test]
+fn texts_lose_only_their_formatting() {
+    let texts =
+        schema(r#" { "title": "\u0061", "enum": [ {"b": 1.50, "a": 1} ] } "#).texts().unwrap();
+    assert_eq!(texts.stored, r#"{"title":"a","enum":[{"b":1.50,"a":1}]}"#);
+    assert_eq!(texts.normalized, r#"{"enum":[{"a":1,"b":1.50}],"title":"a"}"#);
+}
+
+#[test]
+fn invalid_schemas_are_refused() {
+    for (text, words) in [
+        ("[]", "# must be a schema"),
+        (r#"{"properties": {"a": {"type": "int"}}}"#, "#/properties/a/type: unknown variant `int`"),
+        (r#"{"required": "a"}"#, "#/required"),
+        (r#"{"minimum": "1"}"#, "#/minimum"),
+        (r#"{"oneOf": {}}"#, "#/oneOf must be an array"),
+        (r#"{"pattern": "("}"#, "unclosed group"),
+        (r##"{"$ref": "#"}"##, "circle"),
+        (r##"{"$ref": "#/$defs/a"}"##, "is not in the schema"),
+        (r#"{"$ref": "http://127.0.0.1/a.json"}"#, "is not in the schema"),
+        (&"[".repeat(100_000), "recursion limit"),
+    ] {
+        let reason = parse(text, &[]).err().expect(text).to_string();
+        assert!(reason.contains(words), "{reason}");
+    }
+}
+
+#[test]
+fn the_validator_reads_no_file_and_skips_no_pattern() {
+    for (text, words) in [
+        (r#"{"$schema": "file:///etc/passwd"}"#, "unsupported scheme"),
+        (r#"{"pattern": "(?!a)"}"#, "does not support this schema"),
+    ] {
+        let reason = schema(text).encode("1", None).unwrap_err().to_string();
+        assert!(reason.contains(words), "{reason}");
+    }
+}
+
+#[test]
+fn data_keeps_its_digits_and_its_depth_is_limited() {
+    let decode = |text: &str| schema("{}").decode(text.as_bytes());
+    assert_eq!(decode("[\n123456789012345678901234]").unwrap(), "[ 123456789012345678901234]");
+    assert!(decode("{} x").is_err());
+    assert!(decode(&("[".repeat(65) + &"]".repeat(65))).is_err());
+}

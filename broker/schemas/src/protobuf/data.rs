@@ -1,0 +1,111 @@
+//! Converts between Protobuf and its JSON mapping, with the field names of the schema.
+//!
+//! The data begins with the path to its message type: a count and that many indexes, all as zigzag
+//! varints. Each index selects a nested type, and an empty path stands for the file's first type.
+
+use prost_reflect::prost::Message;
+use prost_reflect::prost::encoding::{decode_varint, encode_varint};
+use prost_reflect::{
+    DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
+};
+use serde::{Serialize, Serializer};
+
+use super::compatibility::local_name;
+use super::{Protobuf, decimals};
+use crate::format::{Codec, Invalid, invalid};
+use crate::json;
+
+impl Codec for Protobuf {
+    fn decode(&self, mut data: &[u8]) -> Result<String, Invalid> {
+        let kind = read_path(&self.declaring_file(), &mut data)
+            .ok_or_else(|| invalid!("it names a message type that the schema lacks"))?;
+        let message = DynamicMessage::decode(kind.clone(), data).map_err(|error| {
+            // The text begins with the path of every enclosing field, and ends with the cause.
+            Invalid::new(error.to_string().rsplit(": ").next().unwrap_or_default())
+        })?;
+        if let Some(field) = message.unknown_fields().next() {
+            return Err(invalid!("the schema has no field with the number {}", field.number()));
+        }
+        let json = json::write(&Mapped(&message))?;
+        decimals::convert(json, &kind, decimals::to_digits)
+    }
+
+    fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
+        let file = self.declaring_file();
+        let mut kinds = file.parent_pool().all_messages().filter(|it| it.parent_file() == file);
+        let kind = match message {
+            Some(name) => kinds
+                .find(|it| it.full_name() == name || local_name(it) == name)
+                .ok_or_else(|| invalid!("the schema has no message type {name}"))?,
+            None => kinds.next().ok_or_else(|| invalid!("the schema has no message type"))?,
+        };
+        let json = json::compact(json.as_bytes())?;
+        let json = decimals::convert(json, &kind, decimals::from_digits)?;
+        let mut data = path_of(&kind);
+        let mut input = serde_json::Deserializer::from_str(&json);
+        let message = DynamicMessage::deserialize(kind, &mut input)?;
+        data.extend(message.encode_to_vec());
+        check_required(&Value::Message(message))?;
+        Ok(data)
+    }
+}
+
+fn read_path(file: &FileDescriptor, data: &mut &[u8]) -> Option<MessageDescriptor> {
+    let mut number = || {
+        let zigzag = decode_varint(data).ok().filter(|it| it % 2 == 0)?;
+        usize::try_from(zigzag / 2).ok()
+    };
+    let count = number()?;
+    let mut kind = file.messages().nth(if count == 0 { 0 } else { number()? })?;
+    for _ in 1..count {
+        let index = number()?;
+        let mut child = kind.child_messages().nth(index)?;
+        // The clients for Python and Go count the entry types of maps. JavaScript's does not.
+        if child.is_map_entry() {
+            child = kind.child_messages().filter(|it| !it.is_map_entry()).nth(index)?;
+        }
+        kind = child;
+    }
+    Some(kind)
+}
+
+fn path_of(kind: &MessageDescriptor) -> Vec<u8> {
+    // In a descriptor's path, each index follows the number of a field.
+    let indexes: Vec<u64> = kind.path().iter().skip(1).step_by(2).map(|&it| it as u64).collect();
+    if indexes == [0] {
+        return vec![0];
+    }
+    let mut path = Vec::new();
+    for number in [indexes.len() as u64].into_iter().chain(indexes) {
+        encode_varint(2 * number, &mut path);
+    }
+    path
+}
+
+/// The library encodes a message that lacks a `required` field, but consumers refuse it.
+fn check_required(value: &Value) -> Result<(), Invalid> {
+    match value {
+        Value::Message(message) => {
+            let kind = message.descriptor();
+            match kind.fields().find(|it| it.is_required() && !message.has_field(it)) {
+                Some(field) => Err(invalid!("the required field {} is missing", field.full_name())),
+                None => message.fields().try_for_each(|(_, value)| check_required(value)),
+            }
+        }
+        Value::List(items) => items.iter().try_for_each(check_required),
+        Value::Map(map) => map.values().try_for_each(check_required),
+        _ => Ok(()),
+    }
+}
+
+struct Mapped<'a>(&'a DynamicMessage);
+
+impl Serialize for Mapped<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let options = SerializeOptions::new()
+            .use_proto_field_name(true)
+            .stringify_64_bit_integers(false)
+            .skip_default_fields(false);
+        self.0.serialize_with_options(serializer, &options)
+    }
+}

@@ -1,0 +1,38 @@
+//! `cargo acceptance registry`: the schema registry with real clients, under faults, and when it
+//! is large.
+
+mod chaos;
+mod clients;
+mod speed;
+
+use ringlog_testkit::Failure;
+use ringlog_testkit::machine::Machine;
+use ringlog_testkit::place::Place;
+
+use crate::promises::Promises;
+
+const TOPIC: &str = "_schemas";
+
+/// The parts of the suite.
+#[derive(clap::Subcommand)]
+pub enum Part {
+    /// Confluent's libraries for Python, Go and Node.js read each other's messages
+    Clients,
+    /// Ids stay valid and unique through kills, network cuts and power cuts (needs root)
+    Chaos(chaos::Arguments),
+    /// Load 100,000 versions, look them up, and produce beside them (needs 2 cores)
+    Speed(speed::Arguments),
+}
+
+/// Runs a part. Returns an error if a check failed.
+pub fn run(place: &Place, part: &Part) -> Result<(), Failure> {
+    let machine = Machine::read(place)?;
+    let mut promises = Promises::default();
+    match part {
+        Part::Clients => clients::run(place, &mut promises),
+        Part::Chaos(arguments) => chaos::run(place, arguments, &mut promises),
+        Part::Speed(arguments) => speed::run(place, arguments, &mut promises),
+    }?;
+    let name = format!("registry-{}", promises.part);
+    promises.report(place, &machine, &name)
+}

@@ -1,0 +1,175 @@
+//! Who may use the schema registry, and with which rights.
+
+use ringlog_config::Flags;
+use serde_json::json;
+
+use super::{Node, OAUTH, Provider, configure};
+use crate::common::cli::Cli;
+use crate::common::rest::Rest;
+use crate::common::tls::Authority;
+use crate::common::{Dir, Embedded, free_ports, now_ms};
+
+const FULL: &str = r#"{"compatibility": "FULL"}"#;
+
+#[test]
+fn the_port_offers_no_more_than_a_listener_that_is_as_reachable() {
+    let files = Dir::fresh();
+    let key_store = files.write("keystore", Authority::new("test").issue("node", 3000));
+    let key_store = key_store.display();
+    // The codes are those for a client without a login, and for one with a login.
+    for (listeners, http, expected) in [
+        ("OPEN://0.0.0.0", "0.0.0.0", [200, 200]),
+        ("OPEN://127.0.0.1", "0.0.0.0", [40301, 40301]),
+        ("IN://0.0.0.0 OPEN://127.0.0.1", "0.0.0.0", [40301, 40301]),
+        ("OPEN://0.0.0.0 IN://0.0.0.0", "0.0.0.0", [40101, 200]),
+        ("SECURE://0.0.0.0", "0.0.0.0", [40301, 40301]),
+        ("SECURE://0.0.0.0", "127.0.0.1", [40101, 200]),
+    ] {
+        let dir = Dir::fresh();
+        let first = listeners.split(':').next().unwrap();
+        let file = format!(
+            "ssl.keystore.location={key_store}
+             listener.security.protocol.map=OPEN:PLAINTEXT,IN:SASL_PLAINTEXT,SECURE:SASL_SSL
+             sasl.enabled.mechanisms=SCRAM-SHA-512
+             inter.broker.listener.name={first}"
+        );
+        let (server, _) = Embedded::start(|| {
+            let with_port = |listener| format!("{listener}:{}", free_ports(1).port());
+            let flags = Flags {
+                data_dir: Some(dir.path().into()),
+                listen: Some(Vec::from_iter(listeners.split(' ').map(with_port)).join(",")),
+                advertised_host: Some("localhost".into()),
+                http_listen: Some(format!("{http}:0")),
+                add_user: Some("first".into()),
+                ..Flags::default()
+            };
+            configure(&file, &[("RINGLOG_ADD_USER_PASSWORD", "secret")], flags).unwrap()
+        });
+        let clients =
+            [Rest::connect(server.http()), Rest::with_login(server.http(), "first:secret")];
+        assert_eq!(
+            clients.map(|mut it| it.code("GET /subjects", "")),
+            expected,
+            "{listeners} {http}"
+        );
+    }
+}
+
+#[test]
+fn users_have_the_rights_of_their_topics_from_their_own_address() {
+    let (_dir, node) = Node::start(
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+         super.users=User:root",
+    );
+    let files = Dir::empty();
+    let root = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
+                org.apache.kafka.common.security.plain.PlainLoginModule required \
+                username=\"root\" password=\"root-secret\";";
+    let file = files.write("root.properties", root);
+    for acl in [
+        "User:first --operation AlterConfigs --host 127.0.0.1",
+        "User:alice --operation Read",
+        "User:bob --operation All --host 192.0.2.1",
+    ] {
+        let words = format!("acl add --topic orders --allow-principal {acl} --command-config");
+        Cli(node.address.to_string()).out(&format!("{words} {}", file.display()));
+    }
+    for (user, line, body, expected) in [
+        // This creates `_schemas`, on which the user has no right.
+        ("first", "PUT /config/orders-value", FULL, 200),
+        ("first", "PUT /config", FULL, 40301),
+        ("root", "PUT /config", FULL, 200),
+        ("alice", "GET /config/orders-value", "", 200),
+        ("alice", "PUT /config/orders-value", FULL, 40301),
+        ("alice", "POST /subjects/orders-value/versions", r#"{"schema": "\"int\""}"#, 40301),
+        ("alice", "DELETE /subjects/orders-value", "", 40301),
+        ("bob", "GET /config/orders-value", "", 40301),
+        ("nobody", "GET /subjects", "", 40101),
+    ] {
+        let mut rest = Rest::with_login(node.server.http(), &format!("{user}:{user}-secret"));
+        assert_eq!(rest.code(line, body), expected, "{user}: {line}");
+    }
+}
+
+#[test]
+fn guessing_is_stopped_but_neither_a_crowd_nor_a_repeated_mistake_counts_as_that() {
+    let (_dir, node) = Node::start("");
+    let begin = |password: &str| {
+        let mut rest = Rest::with_login(node.server.http(), &format!("first:{password}"));
+        rest.send("GET /subjects", "");
+        rest
+    };
+    for mut rest in ["first-secret"; 30].map(begin) {
+        assert_eq!(rest.receive(), json!([]));
+    }
+    for guess in [0; 5].into_iter().chain(1..10) {
+        assert_eq!(begin(&guess.to_string()).receive()["error_code"], 40101);
+    }
+    assert_eq!(begin("first-secret").receive()["error_code"], 42901);
+}
+
+#[test]
+fn a_bearer_token_is_checked_as_at_the_listener() {
+    let provider = Provider::new();
+    let files = Dir::empty();
+    let keys = files.write("keys", provider.key_set());
+    let (_dir, node) =
+        Node::start(&format!("{OAUTH}sasl.oauthbearer.jwks.endpoint.url=file:{}", keys.display()));
+    let later = now_ms() / 1000 + 3600;
+    for (token, expected) in [
+        (provider.token(later), 200),
+        (provider.token(1), 40101),
+        (Provider::new().token(later), 40101),
+    ] {
+        let header = format!("Authorization: Bearer {token}");
+        let code = Rest::with_headers(node.server.http(), &header).code("GET /subjects", "");
+        assert_eq!(code, expected);
+    }
+}
+
+#[test]
+fn commands_give_their_login_only_to_the_port_that_the_broker_names() {
+    let files = Dir::fresh();
+    let authority = Authority::new("test");
+    let key_store = files.write("keystore", authority.issue("node", 3000));
+    let trust_store = files.write("truststore", authority.pem());
+    for (protocol, scheme) in [("SASL_SSL", "https://"), ("SASL_PLAINTEXT", "")] {
+        let dir = Dir::fresh();
+        let file = format!(
+            "ssl.keystore.location={}\nsasl.enabled.mechanisms=SCRAM-SHA-512",
+            key_store.display()
+        );
+        let (server, config) = Embedded::start(|| {
+            let flags = Flags {
+                data_dir: Some(dir.path().into()),
+                listen: Some(format!("{protocol}://127.0.0.1:{}", free_ports(1).port())),
+                http_listen: Some(format!("{scheme}127.0.0.1:0")),
+                add_user: Some("first".into()),
+                ..Flags::default()
+            };
+            configure(&file, &[("RINGLOG_ADD_USER_PASSWORD", "se/cret")], flags).unwrap()
+        });
+        let client = format!(
+            "security.protocol={protocol}\nssl.truststore.location={}\n\
+             sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=org.apache.kafka.common.security.scram.\
+             ScramLoginModule required username=\"first\" password=\"se/cret\";",
+            trust_store.display()
+        );
+        let client = files.write("client.properties", client);
+        let words =
+            format!("schema compatibility --set full --command-config {}", client.display());
+        let at = |host: &str| Cli(format!("{host}:{}", config.listeners[0].address.port()));
+        let cli = at("localhost");
+        assert_eq!(cli.attempt(&words).unwrap(), "FULL\n");
+        if scheme.is_empty() {
+            // This address leads to the same machine, but does not look so.
+            at("0.0.0.0").fails(&words, 3, "has no TLS, so it does not get the login");
+        } else {
+            let given = format!("{words} --schema-registry https://");
+            cli.fails(&format!("{given}{}", server.http()), 4, "");
+            cli.attempt(&format!("{given}first:se%2Fcret@{}", server.http())).unwrap();
+            let untrusted = format!("schema list --schema-registry https://{}", server.http());
+            cli.fails(&untrusted, 3, "the TLS handshake failed");
+        }
+    }
+}

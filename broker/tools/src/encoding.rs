@@ -1,0 +1,74 @@
+//! How `ringlog produce` turns JSON into keys and values with a schema.
+
+use clap::Args;
+use ringlog_client::{Bootstrap, Error, NewMessage, Result};
+use ringlog_schemas::{Encoder, Workers};
+
+use crate::registry::{Registry, RegistryArgs, Schemas};
+
+/// The options that choose the schemas.
+#[derive(Args, Clone, Debug)]
+pub struct EncodingArgs {
+    /// Read each value as JSON, and encode it with the schema of this subject
+    #[arg(long, value_name = "SUBJECT")]
+    value_subject: Option<String>,
+    /// The version of --value-subject [default: the latest]
+    #[arg(long, value_name = "VERSION", requires = "value_subject")]
+    value_version: Option<i32>,
+    /// The Protobuf message type of the values [default: the first one in the schema]
+    #[arg(long, value_name = "TYPE", requires = "value_subject")]
+    value_message: Option<String>,
+    /// Read each key as JSON, and encode it with the schema of this subject
+    #[arg(long, value_name = "SUBJECT")]
+    key_subject: Option<String>,
+    /// The version of --key-subject [default: the latest]
+    #[arg(long, value_name = "VERSION", requires = "key_subject")]
+    key_version: Option<i32>,
+    /// The Protobuf message type of the keys [default: the first one in the schema]
+    #[arg(long, value_name = "TYPE", requires = "key_subject")]
+    key_message: Option<String>,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+/// The encoders that the user has asked for.
+pub struct Encoders {
+    key: Option<Encoder>,
+    value: Option<Encoder>,
+}
+
+impl Encoders {
+    /// Fetches the schemas. Without a subject, this makes no request.
+    pub fn new(args: &EncodingArgs, brokers: &Bootstrap) -> Result<Encoders> {
+        let schemas = Schemas(args.registry.client(brokers)?);
+        let workers = Workers::default();
+        let encoder = |subject: &Option<String>, version, message: &Option<String>| {
+            let Some(subject) = subject else { return Ok(None) };
+            let registered = schemas.0.version(subject, version)?;
+            let encoder = Encoder::new(workers.clone(), &schemas, &registered, message.as_deref());
+            encoder.map(Some).map_err(|why| failure(why).about(subject))
+        };
+        Ok(Encoders {
+            key: encoder(&args.key_subject, args.key_version, &args.key_message)?,
+            value: encoder(&args.value_subject, args.value_version, &args.value_message)?,
+        })
+    }
+
+    /// Encodes the key and the value of a message. A null stays null.
+    pub fn encode(&self, message: NewMessage) -> Result<NewMessage> {
+        let key = encode(self.key.as_ref(), message.key).map_err(|it| it.about("key"))?;
+        let value = encode(self.value.as_ref(), message.value).map_err(|it| it.about("value"))?;
+        Ok(NewMessage { key, value, ..message })
+    }
+}
+
+fn encode(encoder: Option<&Encoder>, payload: Option<Vec<u8>>) -> Result<Option<Vec<u8>>> {
+    let Some((encoder, bytes)) = encoder.zip(payload.as_ref()) else { return Ok(payload) };
+    let json = str::from_utf8(bytes).map_err(|_| Error::invalid("expected JSON in UTF-8"))?;
+    encoder.encode(json).map(Some).map_err(failure)
+}
+
+fn failure(why: ringlog_schemas::Error) -> Error {
+    let is_invalid = matches!(why, ringlog_schemas::Error::Invalid(_));
+    if is_invalid { Error::invalid(why.to_string()) } else { why.to_string().into() }
+}

@@ -1,0 +1,135 @@
+//! The address of a registry, and the login that it gets.
+//!
+//! Invariants: the Kafka login goes only to the broker's host, at the port that the broker has
+//! named. It crosses a network unencrypted only if it does so on its way to the broker too. No
+//! message quotes a password.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use percent_encoding::percent_decode_str;
+use ringlog_client::{Bootstrap, Client, Error, ErrorKind, Result, Security, check};
+use ringlog_config::web;
+use ringlog_registry::MEDIA_TYPE;
+use ringlog_shard::tls::ClientTls;
+use ringlog_wire::api::describe_cluster::{self, DescribeClusterRequest, DescribeClusterResponse};
+use ringlog_wire::sasl::Secret;
+use serde::Deserialize;
+use serde_json::Value;
+use ureq::Agent;
+use ureq::http::header::{AUTHORIZATION, CONTENT_TYPE};
+use ureq::http::{Method, Request};
+
+use super::{refusal, tls};
+
+/// The path at which a broker's HTTP port says to which cluster it belongs.
+pub const CLUSTER_ID_PATH: &str = "/cluster-id";
+/// The longest answer in bytes. The built-in registry sends no longer one.
+const ANSWER_BYTES_MAX: u64 = 32 << 20;
+
+pub(super) struct Endpoint {
+    /// The address, without a login and without a slash at its end.
+    url: String,
+    authorization: Option<Secret>,
+    agent: Agent,
+}
+
+/// The body of an error.
+#[derive(Deserialize)]
+struct Failure {
+    error_code: u32,
+    message: String,
+}
+
+impl Endpoint {
+    /// The registry at an address that may hold a percent-encoded user and password.
+    pub fn at(url: &str, tls: Option<ClientTls>, timeout: Duration) -> Result<Endpoint> {
+        web::check_url(url).map_err(|why| Error::invalid(why.to_string()))?;
+        let (scheme, rest) = url.split_once("://").expect("the address has a scheme");
+        let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let login = STANDARD.encode(Vec::from_iter(percent_decode_str(login)));
+        Ok(Endpoint {
+            url: format!("{scheme}://{}", place.trim_end_matches('/')),
+            authorization: (!login.is_empty()).then(|| format!("Basic {login}").into()),
+            agent: tls::agent(tls.into_iter().chain(tls::of_system()).collect(), timeout),
+        })
+    }
+
+    /// The registry of the first broker that answers.
+    pub fn find(brokers: &Bootstrap) -> Result<Endpoint> {
+        let mut client = Client::connect(brokers)?;
+        let request = DescribeClusterRequest { include_http: true, ..Default::default() };
+        let cluster: DescribeClusterResponse = client.call(&describe_cluster::API, &request)?;
+        check(cluster.error_code, &cluster.error_message)?;
+        let broker = client.address();
+        let Ok(bound) = cluster.http_address.parse::<SocketAddr>() else {
+            return Err(needs_address(&format!("the broker {broker} serves no schema registry")));
+        };
+
+        let security = brokers.security();
+        let host = broker.rsplit_once(':').map_or(broker, |(host, _)| host);
+        let scheme = if cluster.http_has_tls { "https" } else { "http" };
+        let url = format!("{scheme}://{host}:{}", bound.port());
+        let trusted = Vec::from_iter(security.tls.clone().or_else(tls::of_system));
+        let agent = tls::agent(trusted, brokers.timeout());
+        let anonymous = Endpoint { url: url.clone(), authorization: None, agent };
+
+        // Behind a tunnel or a container's mapped ports, this port may be that of something else.
+        match anonymous.send(&Method::GET, CLUSTER_ID_PATH, None) {
+            Ok(id) if id.trim() == cluster.cluster_id => {}
+            Ok(_) => return Err(needs_address(&format!("{url} belongs to another cluster"))),
+            Err(error) => {
+                let why = format!("{error}; the broker has --http-listen {bound}");
+                return Err(needs_address(&why));
+            }
+        }
+        if !cluster.http_has_tls && would_expose_login(&security, host) {
+            let why = format!("{url} has no TLS, so it does not get the login of --command-config");
+            return Err(needs_address(&why));
+        }
+        let authorization = security.credentials.and_then(|it| it.http_authorization());
+        Ok(Endpoint { authorization, ..anonymous })
+    }
+
+    /// Sends one request, and returns the body of a successful answer.
+    pub fn send(&self, method: &Method, target: &str, body: Option<&Value>) -> Result<String> {
+        let mut request = Request::builder().method(method).uri(format!("{}{target}", self.url));
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization.expose());
+        }
+        let sent = match body {
+            Some(body) => {
+                let request = request.header(CONTENT_TYPE, MEDIA_TYPE);
+                request.body(body.to_string()).map(|it| self.agent.run(it))
+            }
+            None => request.body(()).map(|it| self.agent.run(it)),
+        };
+        let broken = |why| Error::new(ErrorKind::CannotConnect, web::explain(why)).about(&self.url);
+        let response = sent.map_err(|why| Error::invalid(why.to_string()))?.map_err(broken)?;
+        let status = response.status();
+        let answer = response.into_body().with_config().limit(ANSWER_BYTES_MAX).read_to_string();
+        let answer = answer.map_err(broken)?;
+        if status.is_success() {
+            return Ok(answer);
+        }
+        Err(match serde_json::from_str::<Failure>(&answer) {
+            Ok(failure) => refusal(status.as_u16(), failure.error_code, failure.message),
+            Err(_) => refusal(status.as_u16(), 0, format!("{} answers {status}", self.url)),
+        })
+    }
+}
+
+fn needs_address(why: &str) -> Error {
+    let advice = "give the registry's address with --schema-registry";
+    Error::new(ErrorKind::CannotConnect, format!("{why}; {advice}"))
+}
+
+/// Whether plain HTTP to `host` would show the network a secret that TLS or SCRAM hides from it.
+fn would_expose_login(security: &Security, host: &str) -> bool {
+    let Some(credentials) = &security.credentials else { return false };
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_local = host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback());
+    !is_local && (security.tls.is_some() || credentials.scram_user().is_some())
+}

@@ -1,0 +1,94 @@
+//! Sends requests to a registry, and repeats them while it has no leader.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use ringlog_client::{Bootstrap, ErrorKind, Result, now};
+use ringlog_shard::tls::ClientTls;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use ureq::http::Method;
+
+use super::endpoint::Endpoint;
+use super::{Registry, parse};
+
+/// The pause before a request is sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// A client of a registry's HTTP port.
+pub struct Rest {
+    place: Place,
+    timeout: Duration,
+}
+
+enum Place {
+    Given(Endpoint),
+    /// The brokers are asked for the port at the first request, and again after it has failed.
+    BuiltIn {
+        brokers: Bootstrap,
+        found: Mutex<Option<Endpoint>>,
+    },
+}
+
+impl Rest {
+    /// A client of the registry at `url`, which logs in only with what that address holds. It
+    /// trusts `tls` and the system's authorities.
+    ///
+    /// # Errors
+    /// The address is malformed.
+    pub fn at(url: &str, tls: Option<ClientTls>, timeout: Duration) -> Result<Rest> {
+        Ok(Rest { place: Place::Given(Endpoint::at(url, tls, timeout)?), timeout })
+    }
+
+    /// A client of the brokers' own registry, with their TLS and login.
+    pub(super) fn built_in(brokers: Bootstrap) -> Rest {
+        let timeout = brokers.timeout();
+        Rest { place: Place::BuiltIn { brokers, found: Mutex::default() }, timeout }
+    }
+
+    pub(crate) fn post<T: DeserializeOwned>(&self, target: &str, body: &Value) -> Result<T> {
+        parse(&self.send(&Method::POST, target, Some(body))?)
+    }
+
+    pub(crate) fn put(&self, target: &str, body: &Value) -> Result<()> {
+        self.send(&Method::PUT, target, Some(body)).map(drop)
+    }
+
+    /// This is not repeated, because the first attempt may have had its effect.
+    pub(crate) fn delete(&self, target: &str) -> Result<()> {
+        self.send_once(&Method::DELETE, target, None).map(drop)
+    }
+
+    fn send(&self, method: &Method, target: &str, body: Option<&Value>) -> Result<String> {
+        let until = now() + self.timeout;
+        loop {
+            match self.send_once(method, target, body) {
+                Err(error) if error.kind == ErrorKind::Unavailable && now() < until => {
+                    std::thread::sleep(RETRY_PAUSE);
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    fn send_once(&self, method: &Method, target: &str, body: Option<&Value>) -> Result<String> {
+        match &self.place {
+            Place::Given(endpoint) => endpoint.send(method, target, body),
+            Place::BuiltIn { brokers, found } => {
+                let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
+                let endpoint = found.take().map_or_else(|| Endpoint::find(brokers), Ok)?;
+                let answer = endpoint.send(method, target, body);
+                if !answer.as_ref().is_err_and(|error| error.kind == ErrorKind::CannotConnect) {
+                    *found = Some(endpoint);
+                }
+                answer
+            }
+        }
+    }
+}
+
+impl Registry for Rest {
+    fn get_text(&self, target: &str) -> Result<String> {
+        self.send(&Method::GET, target, None)
+    }
+}

@@ -1,0 +1,266 @@
+//! `ringlog schema import` reads both registries, plans what the target lacks, and then writes it.
+//!
+//! Invariants: conflicts are sought before anything is changed. The target stays in the mode IMPORT
+//! until a run has succeeded, so it gives out no id that is still to be copied.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlog_client::{Error, Result, counted};
+use ringlog_registry::{Level, Mode, Registered, Request, SubjectVersion};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value, json};
+
+use super::ModeBody;
+use crate::output::{say, warn};
+use crate::registry::{Registry, Rest, Version, if_found, path, versions_path};
+
+/// The most conflicts that are printed.
+const CONFLICTS_SHOWN_MAX: usize = 20;
+
+#[derive(Deserialize)]
+struct Config {
+    #[serde(rename = "compatibilityLevel")]
+    level: Option<Level>,
+    normalize: Option<bool>,
+    #[serde(flatten)]
+    other: Map<String, Value>,
+}
+
+/// All that a registry's API shows.
+#[derive(Default)]
+struct Contents {
+    versions: BTreeMap<SubjectVersion, Registered>,
+    /// By subject. The global one has none.
+    configs: BTreeMap<Option<String>, Config>,
+    /// The modes that subjects have of their own.
+    modes: BTreeMap<String, Mode>,
+}
+
+impl Contents {
+    fn read(registry: &Rest) -> Result<Contents> {
+        let mut contents = Contents::default();
+        contents.configs.insert(None, registry.get("/config")?);
+        for subject in registry.subjects(true)? {
+            contents.read_subject(registry, &subject).map_err(|error| error.about(&subject))?;
+        }
+        Ok(contents)
+    }
+
+    fn read_subject(&mut self, registry: &Rest, subject: &str) -> Result<()> {
+        for Version { version, deleted } in registry.versions(subject)? {
+            let found = Registered { deleted, ..registry.version(subject, Some(version))? };
+            self.versions.insert(name_of(&found), found);
+        }
+        self.read_settings(registry, subject)
+    }
+
+    fn read_settings(&mut self, registry: &Rest, subject: &str) -> Result<()> {
+        if let Some(config) = if_found(registry.get(&path("config", Some(subject))))? {
+            self.configs.insert(Some(subject.into()), config);
+        }
+        if let Some(ModeBody { mode }) = if_found(registry.get(&path("mode", Some(subject))))? {
+            self.modes.insert(subject.into(), mode);
+        }
+        Ok(())
+    }
+
+    fn subjects(&self) -> BTreeSet<String> {
+        self.versions.keys().map(|it| it.subject.clone()).collect()
+    }
+}
+
+fn name_of(version: &Registered) -> SubjectVersion {
+    SubjectVersion { subject: version.subject.clone(), version: version.version }
+}
+
+fn references_of(version: &Registered) -> impl Iterator<Item = SubjectVersion> {
+    let references = version.schema.references.iter();
+    references.map(|it| SubjectVersion { subject: it.subject.clone(), version: it.version })
+}
+
+/// Why versions of the source cannot be in the target.
+fn conflicts(source: &Contents, target: &Contents) -> Vec<String> {
+    let mut schemas = BTreeMap::from_iter(target.versions.values().map(|it| (it.id, &it.schema)));
+    let only_here = target.versions.iter().filter(|(name, _)| !source.versions.contains_key(*name));
+    let live = source.versions.iter().chain(only_here).filter(|(_, it)| !it.deleted);
+    let in_use = BTreeSet::from_iter(live.flat_map(|(_, it)| references_of(it)));
+    let mut conflicts = Vec::new();
+    for (name, version) in &source.versions {
+        let id = version.id;
+        let here = target.versions.get(name);
+        let why = if let Err(why) = Request::parse("GET", &versions_path(&name.subject), "", &[]) {
+            why.message
+        } else if id.0 <= 0 {
+            format!("its id {id} is not positive")
+        } else if version.schema.rule_set.is_some() {
+            "it has data rules, which Ringlog does not support".into()
+        } else if **schemas.entry(id).or_insert(&version.schema) != version.schema {
+            format!("its id {id} belongs to another schema here")
+        } else if let Some(here) = here.filter(|it| it.id != id) {
+            format!("it has the id {id} in the source, but {} here", here.id)
+        } else if here.is_some_and(|it| it.deleted) && !version.deleted {
+            "it is soft-deleted here, but not in the source".into()
+        } else if version.deleted && in_use.contains(name) {
+            "it is soft-deleted in the source, but a live version refers to it".into()
+        } else {
+            continue;
+        };
+        conflicts.push(format!("{name}: {why}"));
+    }
+    conflicts
+}
+
+fn refuse(mut conflicts: Vec<String>) -> Error {
+    let count = counted(conflicts.len(), "version", "versions");
+    conflicts.truncate(CONFLICTS_SHOWN_MAX);
+    conflicts.push(format!("{count} cannot be imported, so nothing was changed"));
+    Error::refused(conflicts.join("\n"))
+}
+
+/// The versions, each after those that it refers to.
+fn in_order(source: &Contents) -> Result<Vec<&Registered>> {
+    let mut waiting = Vec::from_iter(source.versions.values());
+    let mut placed = BTreeSet::new();
+    let mut ordered = Vec::new();
+    while !waiting.is_empty() {
+        let is_ready = |it: &mut &Registered| references_of(it).all(|name| placed.contains(&name));
+        let ready = Vec::from_iter(waiting.extract_if(.., is_ready));
+        if ready.is_empty() {
+            let describe = |it| format!("{}: a reference is missing or circular", name_of(it));
+            return Err(refuse(waiting.into_iter().map(describe).collect()));
+        }
+        placed.extend(ready.iter().copied().map(name_of));
+        ordered.extend(ready);
+    }
+    Ok(ordered)
+}
+
+/// The changes that the target needs, in their order.
+#[derive(Default)]
+struct Plan<'a> {
+    additions: Vec<&'a Registered>,
+    deletions: Vec<&'a Registered>,
+    /// The bodies for `/config`, by subject.
+    configs: BTreeMap<Option<&'a str>, Map<String, Value>>,
+    modes: BTreeMap<&'a str, Mode>,
+}
+
+impl<'a> Plan<'a> {
+    fn new(source: &'a Contents, target: &Contents) -> Result<Plan<'a>> {
+        let mut plan = Plan::default();
+        for version in in_order(source)? {
+            let here = target.versions.get(&name_of(version));
+            if here.is_none() {
+                plan.additions.push(version);
+            }
+            if version.deleted && here.is_none_or(|it| !it.deleted) {
+                plan.deletions.push(version);
+            }
+        }
+        plan.deletions.reverse();
+        for (subject, config) in &source.configs {
+            let changes = config.changes_from(target.configs.get(subject));
+            if !changes.is_empty() {
+                plan.configs.insert(subject.as_deref(), changes);
+            }
+        }
+        for (subject, mode) in &source.modes {
+            if *mode != Mode::Import && target.modes.get(subject) != Some(mode) {
+                plan.modes.insert(subject, *mode);
+            }
+        }
+        Ok(plan)
+    }
+
+    /// `own_modes` are the modes of the target's subjects, which override the global one.
+    fn carry_out(&self, target: &Rest, own_modes: &BTreeMap<String, Mode>) -> Result<()> {
+        let write = |subject: Option<&str>, change: &dyn Fn() -> Result<()>| {
+            let Some(own) = subject.and_then(|it| own_modes.get(it)) else { return change() };
+            set_mode(target, subject, Mode::Import)?;
+            change().and(set_mode(target, subject, after_import(*own)))
+        };
+        for version in &self.additions {
+            let path = versions_path(&version.subject);
+            let add = || target.post::<IgnoredAny>(&path, &json!(version)).map(drop);
+            write(Some(&version.subject), &add).map_err(|it| it.about(name_of(version)))?;
+        }
+        for version in &self.deletions {
+            let path = format!("{}/{}", versions_path(&version.subject), version.version);
+            let delete = || target.delete(&path);
+            write(Some(&version.subject), &delete).map_err(|it| it.about(name_of(version)))?;
+        }
+        for (subject, changes) in &self.configs {
+            write(*subject, &|| target.put(&path("config", *subject), &json!(changes)))?;
+        }
+        self.modes.iter().try_for_each(|(subject, mode)| set_mode(target, Some(subject), *mode))
+    }
+}
+
+impl Config {
+    /// The body of the request that gives these settings to a subject which has `old`.
+    fn changes_from(&self, old: Option<&Config>) -> Map<String, Value> {
+        let mut changes = Map::new();
+        if self.level.is_some() && self.level != old.and_then(|it| it.level) {
+            changes.insert("compatibility".into(), json!(self.level));
+        }
+        if self.normalize.is_some() && self.normalize != old.and_then(|it| it.normalize) {
+            changes.insert("normalize".into(), json!(self.normalize));
+        }
+        changes
+    }
+}
+
+fn warn_of_other_settings(source: &Contents) {
+    for (subject, config) in &source.configs {
+        let owner = subject.as_deref().unwrap_or("the registry");
+        for (name, value) in &config.other {
+            if name != "subject" && !matches!(value, Value::Null | Value::Bool(false)) {
+                warn(&format!("the setting {name} of {owner} is not supported, and is not copied"));
+            }
+        }
+    }
+}
+
+fn set_mode(registry: &Rest, subject: Option<&str>, mode: Mode) -> Result<()> {
+    registry.put(&format!("{}?force=true", path("mode", subject)), &json!({ "mode": mode }))
+}
+
+/// The mode to go back to. IMPORT is what an interrupted run has left.
+fn after_import(before: Mode) -> Mode {
+    if before == Mode::Import { Mode::ReadWrite } else { before }
+}
+
+pub(super) fn run(source: &Rest, target: &Rest, is_dry_run: bool) -> Result<()> {
+    let ModeBody { mode } = target.get("/mode")?;
+    let wanted = Contents::read(source).map_err(|error| error.about("--from"))?;
+    let mut present = Contents::read(target)?;
+    let conflicts = conflicts(&wanted, &present);
+    if !conflicts.is_empty() {
+        return Err(refuse(conflicts));
+    }
+    // A subject can have settings before it has versions.
+    for subject in wanted.subjects().difference(&present.subjects()) {
+        present.read_settings(target, subject)?;
+    }
+    let plan = Plan::new(&wanted, &present)?;
+    warn_of_other_settings(&wanted);
+    if !is_dry_run {
+        set_mode(target, None, Mode::Import)?;
+        let done = plan.carry_out(target, &present.modes);
+        done.and_then(|()| set_mode(target, None, after_import(mode))).map_err(|error| {
+            let advice = "the registry stays in the mode IMPORT; repeat the command, or give up \
+                          with `ringlog schema mode --set readwrite`";
+            Error { message: format!("{error}\n{advice}"), ..error }
+        })?;
+    }
+    say(&format!(
+        "{} {} of {}, {} and {}",
+        if is_dry_run { "would copy" } else { "copied" },
+        plan.additions.len(),
+        counted(wanted.versions.len(), "version", "versions"),
+        counted(plan.deletions.len(), "deletion", "deletions"),
+        counted(plan.configs.len() + plan.modes.len(), "setting", "settings"),
+    ));
+    Ok(())
+}

@@ -1,0 +1,118 @@
+//! `ringlog schema register` and `check`, which send a schema from a file.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use clap::Args;
+use ringlog_client::{Error, Result};
+use ringlog_registry::{BODY_BYTES_MAX, Format, Reference, Registered, Schema, Verdict};
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use crate::output::{json_line, printable, say};
+use crate::registry::{Registry, Rest, if_found, path, versions_path};
+
+#[derive(Args, Clone, Debug)]
+pub(super) struct Proposal {
+    /// The subject, such as orders-value for the values of the topic orders
+    subject: String,
+    /// The file with the schema, or - for standard input
+    file: PathBuf,
+    /// The schema's language: avro, protobuf or json [default: by the file's ending, which is
+    /// .avsc, .proto or .json]
+    #[arg(long, value_parser = format)]
+    format: Option<Format>,
+    /// A schema that this one uses. NAME is an Avro type, a Protobuf import or a `$ref`. You can
+    /// repeat this flag
+    #[arg(long, value_name = "NAME=SUBJECT:VERSION", value_parser = reference)]
+    reference: Vec<Reference>,
+    /// Normalise the schema first
+    #[arg(long)]
+    normalize: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// The format with this name or this ending of a file.
+fn format(word: &str) -> anyhow::Result<Format> {
+    match word.to_lowercase().as_str() {
+        "avro" | "avsc" => Ok(Format::Avro),
+        "protobuf" | "proto" => Ok(Format::Protobuf),
+        "json" => Ok(Format::Json),
+        _ => anyhow::bail!("expected avro, protobuf or json"),
+    }
+}
+
+fn reference(text: &str) -> anyhow::Result<Reference> {
+    const EXPECTED: &str = "expected NAME=SUBJECT:VERSION, such as shop.Address=address:1";
+    let (name, target) = text.split_once('=').context(EXPECTED)?;
+    let (subject, version) = target.rsplit_once(':').context(EXPECTED)?;
+    let version = version.parse().context(EXPECTED)?;
+    Ok(Reference { name: name.into(), subject: subject.into(), version })
+}
+
+#[allow(clippy::disallowed_methods, reason = "this command runs no shard")]
+fn read(file: &Path) -> io::Result<String> {
+    let input: Box<dyn Read> =
+        if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
+    let mut input = input.take(BODY_BYTES_MAX as u64);
+    let text = io::read_to_string(&mut input);
+    if input.limit() == 0 { Err(io::Error::other("it is too large for a schema")) } else { text }
+}
+
+impl Proposal {
+    fn body(&self) -> Result<Value> {
+        let invalid = |why: &str| Error::invalid(why).about(self.file.display());
+        let by_ending = || format(self.file.extension()?.to_str()?).ok();
+        let Some(format) = self.format.or_else(by_ending) else {
+            return Err(invalid("the name does not tell the schema's language; give --format"));
+        };
+        let text = read(&self.file).map_err(|why| invalid(&why.to_string()))?;
+        Ok(json!(Schema { format, text, references: self.reference.clone(), ..Schema::default() }))
+    }
+
+    fn target(&self, path: &str) -> String {
+        format!("{path}?normalize={}", self.normalize)
+    }
+
+    pub fn register(&self, registry: &Rest) -> Result<()> {
+        let body = self.body()?;
+        registry.post::<IgnoredAny>(&self.target(&versions_path(&self.subject)), &body)?;
+        // Other registries answer a registration with the id alone.
+        let found: Registered =
+            registry.post(&self.target(&path("subjects", Some(&self.subject))), &body)?;
+        if self.json {
+            say(json_line(&found).trim_end());
+        } else {
+            let Registered { subject, version, id, .. } = found;
+            let subject = printable(&subject);
+            say(&format!("the schema is version {version} of subject {subject}, with id {id}"));
+        }
+        Ok(())
+    }
+
+    pub fn check(&self, registry: &Rest) -> Result<()> {
+        let target = self.target(&versions_path(&self.subject));
+        let verdict: Verdict =
+            registry.post(&format!("/compatibility{target}&verbose=true"), &self.body()?)?;
+        let level = registry.level(Some(&self.subject))?;
+        let subject = printable(&self.subject);
+        if self.json {
+            say(json_line(&verdict).trim_end());
+        } else if if_found(registry.version(&self.subject, None))?.is_none() {
+            say(&format!("subject {subject} has no version yet, so the schema is compatible"));
+        } else if verdict.is_compatible {
+            say(&format!("the schema is compatible with subject {subject} at the level {level}"));
+        }
+        if verdict.is_compatible {
+            return Ok(());
+        }
+        Err(Error::refused(format!(
+            "the schema is incompatible with subject {subject} at the level {level}\n{}",
+            verdict.messages.join("\n")
+        )))
+    }
+}
