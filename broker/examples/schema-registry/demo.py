@@ -1,6 +1,7 @@
 """Serializers register their schemas in Ringlog, and `ringlog consume` decodes their messages."""
 
 import json
+import textwrap
 
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, SchemaRegistryError
 
@@ -25,7 +26,7 @@ def add_field(field):
     try:
         registry.register_schema(subject, Schema(json.dumps(record), "AVRO", first.references))
     except SchemaRegistryError as error:
-        print(f"  {error.error_message}")
+        print(textwrap.indent(error.error_message, "  "))
 
 
 print("\nThree producers write Avro, Protobuf and JSON, and `ringlog consume` prints:")
