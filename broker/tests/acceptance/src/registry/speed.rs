@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::load::Loadgen;
@@ -66,7 +67,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     broker.stop()?;
     promises.of_speed(|promises| {
         promises.at_most("time to load them", seconds, 5.0, "s");
-        promises.at_most("growth of resident memory, at its peak", growth, 2.0 * megabytes, "MB");
+        promises.at_most("peak memory beside --memory", growth, 2.0 * megabytes, "MB");
         promises.at_least("lookups of random ids", lookups, 10_000.0, "a second");
     });
 
@@ -119,6 +120,12 @@ impl Bench<'_> {
         let broker = self.setup.start()?;
         let mut connection = Connection::open(broker.address)?;
         eventually(|| connection.start_offset(TOPIC))?;
+        // The broker claims its `--memory` in the background, which would distort every figure.
+        eventually(|| {
+            let before = broker.task().resident_bytes()?;
+            sleep(Duration::from_secs(1));
+            require(broker.task().resident_bytes()? < before + (1 << 20), "its memory still grows")
+        })?;
         Ok(broker)
     }
 
