@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use apache_avro::Schema;
 use apache_avro::schema::{EnumSchema, RecordSchema};
 
-use super::library::{Types, default_of, has_alias, kind, short_name, type_name};
+use super::library::{Types, aliases, default_of, has_alias, kind, short_name, type_name};
 use crate::format::Incompatibility;
 
 type Found = Vec<Incompatibility>;
@@ -83,11 +83,11 @@ impl<'a> Check<'a> {
     }
 
     fn fields(&mut self, reader: &'a RecordSchema, writer: &'a RecordSchema, path: &str) -> Found {
-        let written: HashMap<_, _> = writer.fields.iter().map(|it| (&it.name, it)).collect();
+        let written: HashMap<_, _> = writer.fields.iter().map(|it| (&*it.name, it)).collect();
         let mut found = Vec::new();
         for field in &reader.fields {
             let path = format!("{path}.{}", field.name);
-            let names = [&field.name].into_iter().chain(&field.aliases);
+            let names = [&*field.name].into_iter().chain(aliases(&field.custom_attributes));
             let sources: Vec<_> = names.filter_map(|name| written.get(name).copied()).collect();
             found.extend(match sources[..] {
                 [] if default_of(field).is_some() => Vec::new(),

@@ -1,8 +1,8 @@
 //! Gives a schema to `apache-avro`, without the parts that it treats differently than Java:
 //!
 //! - It gets full names, and neither splits nor checks them.
-//! - It would refuse some valid defaults, and take a type's alias for a definition. So both travel
-//!   as properties.
+//! - It would refuse some valid defaults, and take an alias for a definition. So both travel as
+//!   properties.
 //! - It would change or refuse some values of logical types, such as a `uuid` in capitals. So it
 //!   sees only decimals in `bytes`.
 
@@ -27,8 +27,8 @@ const VALUE_BYTES_MAX: usize = 64 << 20;
 const VALUE_DEPTH_MAX: usize = 256;
 /// The property that holds a field's default.
 const DEFAULT: &str = "field-default";
-/// The property that holds a type's aliases.
-const ALIASES: &str = "type-aliases";
+/// The property that holds the aliases of a type or a field.
+const ALIASES: &str = "other-names";
 
 /// Parses a schema that has full names, and defines each type at its first use.
 pub(super) fn parse(schema: &Value) -> Result<Schema, Invalid> {
@@ -73,7 +73,8 @@ fn reduced_field(field: &Value) -> Value {
     let entries = entries.filter_map(|(key, value)| match key.as_str() {
         "type" => Some(("type", reduced_type(value))),
         "default" => Some((DEFAULT, value.clone())),
-        key @ ("name" | "aliases") => Some((key, value.clone())),
+        "aliases" => Some((ALIASES, value.clone())),
+        "name" => Some(("name", value.clone())),
         _ => None,
     });
     entries.collect()
@@ -160,7 +161,12 @@ pub(super) fn default_of(field: &RecordField) -> Option<&Value> {
     field.custom_attributes.get(DEFAULT)
 }
 
+/// The aliases among the properties of a type or a field.
+pub(super) fn aliases(properties: &BTreeMap<String, Value>) -> impl Iterator<Item = &str> {
+    let aliases = properties.get(ALIASES).and_then(Value::as_array);
+    aliases.into_iter().flatten().filter_map(Value::as_str)
+}
+
 pub(super) fn has_alias(schema: &Schema, full_name: &str) -> bool {
-    let aliases = schema.custom_attributes().and_then(|it| it.get(ALIASES)?.as_array());
-    aliases.is_some_and(|aliases| aliases.iter().any(|it| it == full_name))
+    schema.custom_attributes().is_some_and(|it| aliases(it).any(|alias| alias == full_name))
 }

@@ -47,8 +47,9 @@ fn schemas_are_read_and_stored_as_java_does() {
             "{'type':'fixed','name':'F','namespace':'a','size':1,'aliases':['G','.H']}",
         ),
     ];
-    let kept: [&str; 5] = [
+    let kept: [&str; 6] = [
         EVENT,
+        &record("{'name':'b','type':'int','aliases':['a']},{'name':'a','type':'int'}"),
         "{'type':'int','z':{'b':1.0E10,'a':2},'logicalType':5}",
         &record("{'name':'größe','type':['null','R'],'default':{'größe':null}}"),
         &record("{'name':'a','type':{'type':'string','logicalType':'uuid'},'default':''}"),
