@@ -205,11 +205,15 @@ fn a_tombstone_counts_although_compaction_has_removed_it_unread() {
         create(&broker, &[COMPACT, ratio, ("delete.retention.ms", "0"), ("segment.ms", "1")]);
     client.append(&topic, 0, stored("gone", Some(1)));
     assert_eq!(rest.get("/subjects"), json!(["gone"]));
+    // The registry reads nothing while it refuses the topic.
+    let alter = "topic alter --topic _schemas --config cleanup.policy";
+    Cli::of(&broker).out(&format!("{alter}=compact,delete"));
     client.append(&topic, 0, stored("gone", None));
     wait_until("the compaction", || {
         client.append(&topic, 0, stored("kept", Some(2)));
         !String::from_utf8_lossy(&client.fetch(&topic, 0, 0).records.unwrap()).contains("gone")
     });
+    Cli::of(&broker).out(&format!("{alter}=compact"));
     assert_eq!(rest.get("/subjects"), json!(["kept"]));
 }
 
