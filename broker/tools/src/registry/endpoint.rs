@@ -53,7 +53,7 @@ impl Endpoint {
         Ok(Endpoint {
             url: format!("{scheme}://{}", place.trim_end_matches('/')),
             authorization: (!login.is_empty()).then(|| format!("Basic {login}").into()),
-            agent: tls::agent(tls.into_iter().chain(tls::of_system()).collect(), timeout),
+            agent: tls::agent(tls.into_iter().chain(tls::of_system(scheme)).collect(), timeout),
         })
     }
 
@@ -72,7 +72,7 @@ impl Endpoint {
         let host = broker.rsplit_once(':').map_or(broker, |(host, _)| host);
         let scheme = if cluster.http_has_tls { "https" } else { "http" };
         let url = format!("{scheme}://{host}:{}", bound.port());
-        let trusted = Vec::from_iter(security.tls.clone().or_else(tls::of_system));
+        let trusted = Vec::from_iter(security.tls.clone().or_else(|| tls::of_system(scheme)));
         let agent = tls::agent(trusted, brokers.timeout());
         let anonymous = Endpoint { url: url.clone(), authorization: None, agent };
 
@@ -80,6 +80,10 @@ impl Endpoint {
         match anonymous.send(&Method::GET, CLUSTER_ID_PATH, None) {
             Ok(id) if id.trim() == cluster.cluster_id => {}
             Ok(_) => return Err(needs_address(&format!("{url} belongs to another cluster"))),
+            Err(error) if bound.ip().is_loopback() && !is_local(host) => {
+                let advice = format!("change the broker's --http-listen {bound}, which is local");
+                return Err(Error::new(ErrorKind::CannotConnect, format!("{error}; {advice}")));
+            }
             Err(error) => {
                 let why = format!("{error}; the broker has --http-listen {bound}");
                 return Err(needs_address(&why));
@@ -126,10 +130,13 @@ fn needs_address(why: &str) -> Error {
     Error::new(ErrorKind::CannotConnect, format!("{why}; {advice}"))
 }
 
+fn is_local(host: &str) -> bool {
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
+}
+
 /// Whether plain HTTP to `host` would show the network a secret that TLS or SCRAM hides from it.
 fn would_expose_login(security: &Security, host: &str) -> bool {
     let Some(credentials) = &security.credentials else { return false };
-    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    let is_local = host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback());
-    !is_local && (security.tls.is_some() || credentials.scram_user().is_some())
+    !is_local(host) && (security.tls.is_some() || credentials.scram_user().is_some())
 }

@@ -13,9 +13,9 @@ use ureq::unversioned::transport::{
 };
 use ureq::{Agent, Error};
 
-/// The settings that trust the system's authorities, if it has any.
-pub(super) fn of_system() -> Option<ClientTls> {
-    ClientTls::from_settings(&|_| None).ok()
+/// The settings that trust the system's authorities, if it has any and the scheme needs them.
+pub(super) fn of_system(scheme: &str) -> Option<ClientTls> {
+    if scheme == "http" { None } else { ClientTls::from_settings(&|_| None).ok() }
 }
 
 /// A client that accepts a server if one of `trusted` does. It uses no proxy, and follows no
