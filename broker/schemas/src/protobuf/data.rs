@@ -14,6 +14,7 @@ use super::compatibility::local_name;
 use super::{Protobuf, decimals};
 use crate::format::{Codec, Invalid, invalid};
 use crate::json;
+use crate::tree::Json;
 
 impl Codec for Protobuf {
     fn decode(&self, mut data: &[u8]) -> Result<String, Invalid> {
@@ -26,7 +27,12 @@ impl Codec for Protobuf {
         if let Some(field) = message.unknown_fields().next() {
             return Err(invalid!("the schema has no field with the number {}", field.number()));
         }
-        let json = json::write(&Mapped(&message))?;
+        let mut json = json::write(&Mapped(&message))?;
+        if json.contains("null") {
+            let mut tree: Json = json.parse()?;
+            restore_floats(&mut tree, &Value::Message(message));
+            json = json::write(&tree)?;
+        }
         decimals::convert(json, &kind, decimals::to_digits)
     }
 
@@ -95,6 +101,35 @@ fn check_required(value: &Value) -> Result<(), Invalid> {
         Value::List(items) => items.iter().try_for_each(check_required),
         Value::Map(map) => map.values().try_for_each(check_required),
         _ => Ok(()),
+    }
+}
+
+/// The library writes `null` for a `FloatValue` or a `DoubleValue` that is infinite or NaN.
+fn restore_floats(json: &mut Json, value: &Value) {
+    match (json, value) {
+        (Json::Object(object), Value::Message(message)) => {
+            for (field, value) in message.fields() {
+                object.entry(field.name().into()).and_modify(|it| restore_floats(it, value));
+            }
+        }
+        (Json::Object(object), Value::Map(map)) => {
+            for (key, value) in map {
+                let key = Value::from(key.clone());
+                let name = key.as_str().map_or_else(|| key.to_string(), String::from);
+                object.entry(name).and_modify(|it| restore_floats(it, value));
+            }
+        }
+        (Json::Array(items), Value::List(values)) => {
+            items.iter_mut().zip(values).for_each(|(item, value)| restore_floats(item, value));
+        }
+        (json, Value::Message(wrapper)) => {
+            let number = |it: &Value| it.as_f64().or(it.as_f32().map(f64::from));
+            let number = wrapper.fields().find_map(|(_, it)| number(it));
+            if let Some(number) = number.filter(|it| !it.is_finite()) {
+                *json = Json::Text(number.to_string().replace("inf", "Infinity"));
+            }
+        }
+        _ => {}
     }
 }
 

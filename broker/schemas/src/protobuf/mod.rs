@@ -26,8 +26,6 @@ use crate::format::{Incompatibility, Invalid, Parsed, invalid};
 
 /// The name of the schema's own file, as in Confluent's descriptors.
 const MAIN_FILE: &str = "default";
-/// How deeply message types may be nested. Libraries refuse descriptors that are much deeper.
-const DEPTH_MAX: usize = 32;
 
 /// A compiled file with its imports.
 pub(crate) struct Protobuf(FileDescriptor);
@@ -43,10 +41,6 @@ impl Parsed for Protobuf {
             None => Invalid::new(error),
         })?;
         let pool = compiler.descriptor_pool();
-        // A path has two numbers for each level.
-        if pool.all_messages().any(|it| it.path().len() > 2 * DEPTH_MAX) {
-            return Err(invalid!("message types are nested more than {DEPTH_MAX} deep"));
-        }
         Ok(Protobuf(pool.get_file_by_name(MAIN_FILE).expect("the file has been compiled")))
     }
 

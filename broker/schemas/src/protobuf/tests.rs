@@ -76,7 +76,7 @@ fn invalid_schemas_are_refused() {
         ("import 'circle';", "cycle"),
         ("nonsense", "failed to decode"),
         (&STANDARD.encode(odd.encode_to_vec()), "no valid text"),
-        (&("message M {".repeat(33) + &"}".repeat(33)), "more than 32 deep"),
+        (&("message M {".repeat(33) + &"}".repeat(33)), "recursion limit"),
     ] {
         refuses(parse(text, &[("circle", "import 'circle';")]).and_then(|it| it.texts()), words);
     }
@@ -119,6 +119,17 @@ fn data_is_decoded_and_encoded() {
         assert_eq!(schema.encode(json, message).unwrap(), data, "{json}");
     }
     assert_eq!(schema.decode(b"\x04\x02\0").unwrap(), "{}", "JavaScript's path to Day");
+}
+
+#[test]
+fn wrapped_floats_may_be_infinite() {
+    let schema = schema(
+        "import 'google/protobuf/wrappers.proto'; message M {
+            repeated google.protobuf.FloatValue a = 1;
+            map<int32, google.protobuf.DoubleValue> b = 2; }",
+    );
+    let json = r#"{"a":[0.5,"NaN"],"b":{"7":"-Infinity"}}"#;
+    assert_eq!(schema.decode(&schema.encode(json, None).unwrap()).unwrap(), json);
 }
 
 /// Puts nothing into a length-delimited field, 200 times. `head` ends with that field's tag.
