@@ -17,6 +17,7 @@
 mod app;
 mod attempts;
 mod body;
+mod certificates;
 mod guard;
 pub mod health;
 mod lag;
@@ -142,8 +143,7 @@ impl Http {
             let listen = HttpListen { address, ..listen };
             Console::start(config, listen, clocks, status, &endpoints, &registry, remote.clone())
         });
-        let tls = config.tls.of(HTTPS_LISTENER).filter(|_| listen.has_tls);
-        let tls = tls.and_then(|tls| tls.server.clone());
+        let tls = config.tls.of(HTTPS_LISTENER).filter(|_| listen.has_tls).cloned();
         assert_eq!(tls.is_some(), listen.has_tls, "the configuration has loaded the key store");
         let hosts = config.console.hosts.clone();
         let site = Site { endpoints, console, registry, tls, hosts };

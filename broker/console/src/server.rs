@@ -20,6 +20,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use ringlog_config::tls::ListenerTls;
 use ringlog_shard::tls::ServerTls;
 use ringlog_tools::registry::CLUSTER_ID_PATH;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -31,6 +32,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::app::Console;
 use crate::attempts::source;
 use crate::body::{OnBody, SMALL_BYTES};
+use crate::certificates::{AnyCertificate, Chain};
 use crate::guard::check_browser;
 use crate::lock::lock;
 use crate::reply::Reply;
@@ -60,7 +62,7 @@ pub(crate) struct Site {
     pub endpoints: Endpoints,
     pub console: Option<Arc<Console>>,
     pub registry: Arc<registry::Service>,
-    pub tls: Option<ServerTls>,
+    pub tls: Option<Arc<ListenerTls>>,
     /// The host names under which a browser may use the port.
     pub hosts: Vec<String>,
 }
@@ -148,13 +150,29 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>, connections_m
 async fn connection(mut stream: TcpStream, peer: IpAddr, site: Arc<Site>, progress: Arc<Progress>) {
     // Without this option, a response only arrives later.
     let _ = stream.set_nodelay(true);
-    let Some(tls) = &site.tls else { return serve(&mut stream, peer, &site, &progress).await };
-    let secured = timeout(READ_TIMEOUT, TlsAcceptor::from(tls.config()).accept(stream)).await;
-    tls.count_handshake(matches!(secured, Ok(Ok(_))));
+    let Some(tls) = &site.tls else {
+        return serve(&mut stream, peer, Chain::default(), &site, &progress).await;
+    };
+    let server = tls.server.as_ref().expect("the node has this port");
+    let config = asking_for_certificates(tls, &site).as_ref().unwrap_or(server).config();
+    let secured = timeout(READ_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
+    server.count_handshake(matches!(secured, Ok(Ok(_))));
     if let Ok(Ok(mut stream)) = secured {
         progress.set(Activity::idle_for(READ_TIMEOUT));
-        serve(&mut stream, peer, &site, &progress).await;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().into();
+        serve(&mut stream, peer, chain, &site, &progress).await;
     }
+}
+
+/// The port's TLS with a request for the certificates that the registry takes. Returns `None` if it
+/// takes none, or if the port has an `ssl.client.auth` of its own.
+fn asking_for_certificates(port: &ListenerTls, site: &Site) -> Option<ServerTls> {
+    let material = port.state().material;
+    if material.client_verifier().is_some() {
+        return None;
+    }
+    let verifier = AnyCertificate::of(site.registry.tls_listeners())?;
+    ServerTls::with_verifier(&material, Arc::new(verifier)).ok()
 }
 
 /// A connection with or without TLS.
@@ -163,10 +181,16 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 /// Answers the requests of one connection until it ends or misses its deadline.
-async fn serve(stream: &mut dyn Stream, peer: IpAddr, site: &Arc<Site>, progress: &Arc<Progress>) {
-    let shared = (site.clone(), progress.clone());
+async fn serve(
+    stream: &mut dyn Stream,
+    peer: IpAddr,
+    chain: Chain,
+    site: &Arc<Site>,
+    progress: &Arc<Progress>,
+) {
+    let shared = (site.clone(), progress.clone(), chain);
     let service = service_fn(move |mut request: Request<Incoming>| {
-        let (site, progress) = shared.clone();
+        let (site, progress, chain) = shared.clone();
         async move {
             let own = progress.clone();
             let begin_answer = move || own.set(Activity::Answering { since: Instant::now() });
@@ -176,7 +200,7 @@ async fn serve(stream: &mut dyn Stream, peer: IpAddr, site: &Arc<Site>, progress
                 progress.set(Activity::idle_for(WRITE_TIMEOUT));
                 request.extensions_mut().insert(OnBody(Arc::new(begin_answer)));
             }
-            let reply = route(&site, request, peer).await;
+            let reply = route(&site, request, peer, chain).await;
             let is_small = reply.body().size_hint().lower() <= SMALL_BYTES as u64;
             progress.set(Activity::idle_for(if is_small { IDLE_TIMEOUT } else { WRITE_TIMEOUT }));
             Ok::<_, Infallible>(reply)
@@ -213,7 +237,7 @@ async fn drain(mut stream: &mut dyn Stream) -> std::io::Result<()> {
     Ok(())
 }
 
-async fn route(site: &Site, request: Request<Incoming>, peer: IpAddr) -> Reply {
+async fn route(site: &Site, request: Request<Incoming>, peer: IpAddr, chain: Chain) -> Reply {
     let path = request.uri().path();
     let mut reply = match (Endpoint::at(path), &site.console) {
         (Some(endpoint), _) if request.method() == Method::GET => {
@@ -228,7 +252,7 @@ async fn route(site: &Site, request: Request<Incoming>, peer: IpAddr) -> Reply {
             Err(why) => reply::text(StatusCode::SERVICE_UNAVAILABLE, &why.message),
         },
         (None, _) if ringlog_registry::Request::is_for_registry(path) => {
-            return site.registry.answer(request, peer).await;
+            return site.registry.answer(request, peer, chain).await;
         }
         (None, Some(console)) if Console::serves(path) => {
             return console.answer(request, peer).await;

@@ -5,12 +5,14 @@ use std::net::{SocketAddr, TcpStream};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringlog_shard::Stream;
+use ringlog_shard::tls::ClientTls;
 use serde_json::Value;
 
 use super::TIMEOUT;
 
 pub struct Rest {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Stream<TcpStream>>,
     headers: String,
 }
 
@@ -25,8 +27,13 @@ impl Rest {
     }
 
     pub fn with_headers(to: SocketAddr, headers: &str) -> Rest {
-        let stream = TcpStream::connect(to).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        Rest::open(to, None, headers)
+    }
+
+    pub fn open(to: SocketAddr, tls: Option<&ClientTls>, headers: &str) -> Rest {
+        let socket = TcpStream::connect(to).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let stream = Stream::open(socket, "localhost", tls).unwrap();
         Rest { stream: BufReader::new(stream), headers: headers.into() }
     }
 

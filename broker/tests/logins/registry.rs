@@ -1,5 +1,10 @@
 //! Who may use the schema registry, and with which rights.
 
+use std::io::{Read, Write};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ringlog_client::open_stream;
 use ringlog_config::Flags;
 use serde_json::json;
 
@@ -7,7 +12,7 @@ use super::{Node, OAUTH, Provider, configure};
 use crate::common::cli::Cli;
 use crate::common::rest::Rest;
 use crate::common::tls::Authority;
-use crate::common::{Dir, Embedded, free_ports, now_ms};
+use crate::common::{Dir, Embedded, TIMEOUT, free_ports, now_ms, wait_until};
 
 const FULL: &str = r#"{"compatibility": "FULL"}"#;
 
@@ -16,6 +21,8 @@ fn the_port_offers_no_more_than_a_listener_that_is_as_reachable() {
     let files = Dir::fresh();
     let key_store = files.write("keystore", Authority::new("test").issue("node", 3000));
     let key_store = key_store.display();
+    let trust_store = files.write("truststore", Authority::new("clients").pem());
+    let trust_store = trust_store.display();
     // The codes are those for a client without a login, and for one with a login.
     for (listeners, http, expected) in [
         ("OPEN://0.0.0.0", "0.0.0.0", [200, 200]),
@@ -24,12 +31,16 @@ fn the_port_offers_no_more_than_a_listener_that_is_as_reachable() {
         ("OPEN://0.0.0.0 IN://0.0.0.0", "0.0.0.0", [40101, 200]),
         ("SECURE://0.0.0.0", "0.0.0.0", [40301, 40301]),
         ("SECURE://0.0.0.0", "127.0.0.1", [40101, 200]),
+        ("MUTUAL://0.0.0.0", "127.0.0.1", [40301, 40301]),
     ] {
         let dir = Dir::fresh();
         let first = listeners.split(':').next().unwrap();
         let file = format!(
             "ssl.keystore.location={key_store}
-             listener.security.protocol.map=OPEN:PLAINTEXT,IN:SASL_PLAINTEXT,SECURE:SASL_SSL
+             listener.security.protocol.map=OPEN:PLAINTEXT,IN:SASL_PLAINTEXT,SECURE:SASL_SSL,\
+             MUTUAL:SSL
+             ssl.truststore.location={trust_store}
+             ssl.client.auth=required
              sasl.enabled.mechanisms=SCRAM-SHA-512
              inter.broker.listener.name={first}"
         );
@@ -89,6 +100,90 @@ fn users_have_the_rights_of_their_topics_from_their_own_address() {
         let mut rest = Rest::with_login(node.server.http(), &format!("{user}:{user}-secret"));
         assert_eq!(rest.code(line, body), expected, "{user}: {line}");
     }
+}
+
+#[test]
+fn a_certificate_gives_what_it_gives_at_the_listener_that_trusts_it() {
+    let files = Dir::fresh();
+    let [right, with_sasl, other] = ["right", "with SASL", "other"].map(Authority::new);
+    let key_store = files.write("keystore", right.issue("root", 3000));
+    let trust_store = files.write("truststore", right.pem());
+    let file = format!(
+        "listener.security.protocol.map=INNER:SSL,MUTUAL:SSL,BOTH:SASL_SSL,LOGIN:SASL_SSL
+         inter.broker.listener.name=INNER
+         ssl.keystore.location={}
+         ssl.client.auth=required
+         listener.name.inner.ssl.truststore.location={}
+         listener.name.mutual.ssl.truststore.location={}
+         listener.name.mutual.ssl.principal.mapping.rules=RULE:^CN=([a-z]+)$/$1/
+         listener.name.both.ssl.truststore.location={}
+         listener.name.both.ssl.client.auth=required
+         listener.name.login.sasl.enabled.mechanisms=PLAIN
+         listener.name.login.plain.sasl.jaas.config=\
+         org.apache.kafka.common.security.plain.PlainLoginModule required user_eve=\"eve-secret\";
+         sasl.enabled.mechanisms=SCRAM-SHA-512
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+         super.users=User:root;User:CN=root;User:first",
+        key_store.display(),
+        files.write("inner", right.pem() + &other.pem()).display(),
+        trust_store.display(),
+        files.write("both", with_sasl.pem()).display(),
+    );
+    let dir = Dir::fresh();
+    let (server, config) = Embedded::start(|| {
+        let listener = |name| format!("{name}://0.0.0.0:{}", free_ports(1).port());
+        let flags = Flags {
+            data_dir: Some(dir.path().into()),
+            listen: Some(["MUTUAL", "BOTH", "LOGIN", "INNER"].map(listener).join(",")),
+            advertised_host: Some("localhost".into()),
+            http_listen: Some("https://127.0.0.1:0".into()),
+            add_user: Some("first".into()),
+            ..Flags::default()
+        };
+        configure(&file, &[("RINGLOG_ADD_USER_PASSWORD", "secret")], flags).unwrap()
+    });
+    let root = format!(
+        "security.protocol=SSL\nssl.keystore.location={}\nssl.truststore.location={}",
+        key_store.display(),
+        trust_store.display()
+    );
+    let root = files.write("root.properties", root);
+    let cli = Cli(format!("localhost:{}", config.listeners[0].address.port()));
+    let run = |words| cli.attempt(&format!("{words} --command-config {}", root.display())).unwrap();
+    run("acl add --topic orders --allow-principal User:alice --operation Read");
+    assert_eq!(run("schema compatibility orders-value --set full"), "FULL\n");
+
+    let user = |issuer: &Authority, name| right.client(Some(&issuer.issue(name, 3000)));
+    let read = "GET /config/orders-value";
+    let plain = "Host: localhost";
+    let login = &*format!("Authorization: Basic {}", STANDARD.encode("first:secret"));
+    for (case, tls, header, expected) in [
+        ("right authority", user(&right, "alice"), plain, 200),
+        ("no ACL", user(&right, "bob"), plain, 40301),
+        ("no mapping rule", user(&right, "4711"), plain, 40101),
+        ("other authority", user(&other, "alice"), plain, 40101),
+        ("expired", right.client(Some(&right.issue("alice", 2001))), plain, 40101),
+        ("no certificate", right.client(None), plain, 40101),
+        ("proxy", user(&right, "alice"), "X-Forwarded-For: 192.0.2.1", 40101),
+        ("certificate and login", user(&with_sasl, "alice"), login, 200),
+        ("only that certificate", user(&with_sasl, "alice"), plain, 40101),
+        ("only that login", right.client(None), login, 40101),
+        ("another listener's certificate", user(&right, "bob"), login, 40101),
+    ] {
+        let code = Rest::open(server.http(), Some(&tls), header).code(read, "");
+        assert_eq!(code, expected, "{case}");
+        let mut probe = open_stream(server.http(), "localhost", Some(&tls), TIMEOUT).unwrap();
+        probe.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+        let mut status = [0; 12];
+        probe.read_exact(&mut status).unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200", "{case}");
+    }
+
+    files.write("truststore", other.pem());
+    let code =
+        |issuer| Rest::open(server.http(), Some(&user(issuer, "alice")), plain).code(read, "");
+    wait_until("the new trust store is used", || code(&other) == 200);
+    assert_eq!(code(&right), 40101);
 }
 
 #[test]

@@ -4,11 +4,13 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use rustls::pki_types::CertificateDer;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ServerConfig, ServerConnection};
 
-use super::material::{ClientAuth, Material, SettingError, WallClock, about};
+use super::certificate::Certificate;
+use super::material::{ClientAuth, Material, SettingError, WallClock, about, now};
 use super::trust::ClientVerifier;
 
 /// How one listener accepts TLS connections. All clones follow [`ServerTls::replace`].
@@ -27,13 +29,24 @@ impl ServerTls {
     /// # Errors
     /// There is no key store, or clients are asked for certificates without a trust store.
     pub fn new(material: &Material) -> Result<ServerTls, SettingError> {
+        ServerTls::with_verifier(material, client_verifier(material)?)
+    }
+
+    /// The same, but `verifier` decides about the certificates of clients.
+    ///
+    /// # Errors
+    /// There is no key store.
+    pub fn with_verifier(
+        material: &Material,
+        verifier: Arc<dyn ClientCertVerifier>,
+    ) -> Result<ServerTls, SettingError> {
         let key = material.key.clone().ok_or("a listener with TLS needs a key store");
         let key = key.map_err(about("ssl.keystore.location"))?;
         let mut config =
             ServerConfig::builder_with_details(material.provider.clone(), Arc::new(WallClock))
                 .with_protocol_versions(&material.versions)
                 .map_err(about("ssl.enabled.protocols"))?
-                .with_client_cert_verifier(client_verifier(material)?)
+                .with_client_cert_verifier(verifier)
                 .with_cert_resolver(key);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -79,6 +92,21 @@ impl ServerTls {
 impl fmt::Debug for ServerTls {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("ServerTls")
+    }
+}
+
+impl Material {
+    /// How a server checks the certificates of its clients, if it asks for any.
+    pub fn client_verifier(&self) -> Option<Arc<dyn ClientCertVerifier>> {
+        client_verifier(self).ok().filter(|it| it.offer_client_auth())
+    }
+
+    /// The subject of a client's `chain`, if a server accepts it. The caller must have seen proof
+    /// that the client has the key.
+    pub fn accepted_subject(&self, chain: &[CertificateDer<'_>]) -> Option<String> {
+        let (own, issuers) = chain.split_first()?;
+        self.client_verifier()?.verify_client_cert(own, issuers, now()).ok()?;
+        Some(Certificate::parse(own).ok()?.subject)
     }
 }
 

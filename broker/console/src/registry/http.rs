@@ -10,6 +10,7 @@ use hyper::body::{Body, Bytes, Incoming};
 use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use ringlog_config::ConsoleAccess;
+use ringlog_config::tls::ListenerTls;
 use ringlog_metadata::access::{Principal, Subject};
 use ringlog_registry::{BODY_BYTES_MAX, Code, Error, MEDIA_TYPE, Request};
 use ringlog_wire::sasl::login::Credentials;
@@ -19,6 +20,7 @@ use super::logins::{log_in, unauthorized};
 use super::threads::stopping;
 use super::{Call, Service};
 use crate::body::{BodyError, SMALL_BYTES, read_body};
+use crate::certificates::Chain;
 use crate::guard;
 use crate::reply::{Reply, reply};
 
@@ -50,9 +52,10 @@ impl Service {
         self: &Arc<Self>,
         request: hyper::Request<Incoming>,
         peer: IpAddr,
+        chain: Chain,
     ) -> Reply {
         self.start();
-        let result = self.try_answer(request, peer).await;
+        let result = self.try_answer(request, peer, chain).await;
         let status = result.as_ref().map_or_else(Error::status, |_| 200);
         match status {
             200 => self.node.status.lock().registry.answered += 1,
@@ -72,6 +75,7 @@ impl Service {
         self: &Arc<Self>,
         request: hyper::Request<Incoming>,
         peer: IpAddr,
+        chain: Chain,
     ) -> Result<Bytes, Error> {
         let headers = request.headers();
         guard::check_browser(headers, &self.node.config.console.hosts)
@@ -83,7 +87,8 @@ impl Service {
             let why = "This node is only a controller. Use the schema registry of a broker.";
             return Err(Error::new(Code::Unavailable, why));
         }
-        let user = Subject { principal: self.logins.principal(headers, peer).await?, host: peer };
+        let principal = self.logins.principal(headers, peer, chain).await?;
+        let user = Subject { principal, host: peer };
 
         let announced = request.body().size_hint().upper().unwrap_or(u64::MAX);
         let bytes = announced.min(BODY_BYTES_MAX as u64) as usize;
@@ -107,6 +112,11 @@ impl Service {
         let why = "Too many large answers are being sent. Try again soon.";
         let _charge = charge.map_err(|_| Error::new(Code::Unavailable, why))?;
         Ok(Bytes::from_owner(Charged { text, _charge }))
+    }
+
+    /// The listeners that judge the certificates of the registry's clients.
+    pub(crate) fn tls_listeners(&self) -> impl Iterator<Item = &ListenerTls> {
+        self.logins.tls_listeners()
     }
 
     /// The cluster's id, by which a command knows that it has reached the right registry.

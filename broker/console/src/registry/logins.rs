@@ -12,6 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
+use ringlog_config::tls::ListenerTls;
 use ringlog_config::{Config, HttpListen, Listener, ListenerId, random_uuid};
 use ringlog_metadata::Image;
 use ringlog_metadata::access::Principal;
@@ -30,6 +31,7 @@ use ringlog_wire::sasl::scram::Hash;
 use super::node::Node;
 use super::threads::{Owner, Threads};
 use crate::attempts::{Attempts, TOO_MANY_LOGINS, source};
+use crate::certificates::Chain;
 use crate::guard;
 use crate::lock::lock;
 
@@ -39,43 +41,79 @@ const TRUSTED: Duration = Duration::from_secs(10);
 /// For this long, repeating the same wrong password does not count as another guess. Otherwise one
 /// misconfigured application would lock out all others at its address.
 const REFUSAL_KEPT: Duration = Duration::from_secs(60);
-/// The most checks that are remembered. Each takes about 200 bytes.
+/// The most checks that are remembered. Each takes about 300 bytes.
 const CHECKED_MAX: usize = 16 << 10;
 
 const NO_LISTENER: &str = "The schema registry is closed, because it would be more open than the \
                            broker. It needs a listener for clients that is bound to the address of \
-                           --http-listen, asks for no client certificate, and has TLS only if \
-                           --http-listen begins with https://.";
+                           --http-listen, and has TLS only if --http-listen begins with https://.";
+const NO_CERTIFICATE: &str = "The client certificate is missing or wrong. Connect with HTTPS and \
+                              without a proxy, and show one that a Kafka listener accepts.";
 
-/// What the Kafka listeners offer to the clients that reach the HTTP port.
+/// A Kafka listener that the clients of the HTTP port could reach too.
+struct Reachable {
+    tls: Option<Arc<ListenerTls>>,
+    login: Option<Arc<LoginSettings>>,
+}
+
+/// The listeners that count at an HTTP port that is bound to `ip`.
+fn reachable(config: &Config, ip: IpAddr, is_encrypted: bool) -> Arc<[Reachable]> {
+    let is_secured = |it: &Listener| it.protocol.has_sasl() || it.protocol.has_tls();
+    // In a secured cluster, often only a firewall protects the listener between brokers.
+    let has_private = config.listeners.len() > 1 && config.listeners.iter().any(is_secured);
+    let mut found = Vec::new();
+    for (id, listener) in (0..).map(ListenerId).zip(&config.listeners) {
+        let bound = listener.address.ip().to_canonical();
+        let is_reachable = ip.is_loopback()
+            || ip == bound
+            || bound.is_unspecified() && (bound.is_ipv6() || ip.is_ipv4());
+        let is_private = has_private && listener.name == config.cluster.listener;
+        let tls = config.tls.of(&listener.name).cloned();
+        if is_reachable && !is_private && (is_encrypted || tls.is_none()) {
+            found.push(Reachable { tls, login: config.logins.of(id).cloned() });
+        }
+    }
+    found.into()
+}
+
+/// What the Kafka listeners offer to one client.
 #[derive(Default)]
 struct Offer {
     is_anonymous: bool,
+    /// The principal that the client's certificate gives without a login.
+    certified: Option<Principal>,
     logins: Vec<Arc<LoginSettings>>,
 }
 
 impl Offer {
-    /// The offer at an HTTP port that is bound to `ip`.
-    fn new(config: &Config, ip: IpAddr, is_encrypted: bool) -> Offer {
-        let is_secured = |it: &Listener| it.protocol.has_sasl() || it.protocol.has_tls();
-        // In a secured cluster, often only a firewall protects the listener between brokers.
-        let has_private = config.listeners.len() > 1 && config.listeners.iter().any(is_secured);
+    /// A certificate that a listener refuses counts as none there, as the client could omit it.
+    fn new(listeners: &[Reachable], chain: &Chain) -> Offer {
         let mut offer = Offer::default();
-        for (id, listener) in (0..).map(ListenerId).zip(&config.listeners) {
-            let bound = listener.address.ip().to_canonical();
-            let is_reachable = ip.is_loopback()
-                || ip == bound
-                || bound.is_unspecified() && (bound.is_ipv6() || ip.is_ipv4());
-            let is_private = has_private && listener.name == config.cluster.listener;
-            let demands_more = (config.tls.of(&listener.name))
-                .is_some_and(|tls| !is_encrypted || tls.state().material.requires_certificates());
-            match config.logins.of(id) {
-                _ if !is_reachable || is_private || demands_more => {}
+        for Reachable { tls, login } in listeners {
+            if let Some(tls) = tls {
+                let material = tls.state().material;
+                match material.accepted_subject(chain).map(|it| tls.principal(Some(&it))) {
+                    Some(Ok(principal)) => offer.certified = offer.certified.or(principal),
+                    _ if material.requires_certificates() => continue,
+                    _ => {}
+                }
+            }
+            match login {
                 Some(settings) => offer.logins.push(settings.clone()),
-                None => offer.is_anonymous = true,
+                None => offer.is_anonymous = offer.certified.is_none(),
             }
         }
         offer
+    }
+
+    /// The principal of a client that does not log in.
+    fn without_login(self) -> Result<Principal, Error> {
+        match self.certified {
+            Some(principal) => Ok(principal),
+            None if self.is_anonymous => Ok(Principal::ANONYMOUS),
+            None if self.logins.is_empty() => Err(Error::new(Code::Forbidden, NO_CERTIFICATE)),
+            None => Err(unauthorized()),
+        }
     }
 }
 
@@ -83,7 +121,8 @@ impl Offer {
 #[derive(PartialEq, Eq, Hash)]
 struct Claim {
     source: IpAddr,
-    is_proxied: bool,
+    /// Where the header is tried. A login at one listener says nothing about another.
+    listeners: Vec<String>,
     digest: Vec<u8>,
 }
 
@@ -96,9 +135,9 @@ pub(super) struct Checked {
 
 pub(super) struct Logins {
     node: Arc<Node>,
-    direct: Offer,
+    direct: Arc<[Reachable]>,
     /// For requests through a proxy, which may come from anywhere.
-    proxied: Offer,
+    proxied: Arc<[Reachable]>,
     threads: Threads,
     checked: Mutex<HashMap<Claim, Checked>>,
     attempts: Mutex<Attempts>,
@@ -111,8 +150,8 @@ impl Logins {
         let is_encrypted = listen.has_tls || ip.is_loopback();
         let proxy_ip = if ip.is_loopback() { Ipv4Addr::UNSPECIFIED.into() } else { ip };
         Ok(Logins {
-            direct: Offer::new(&node.config, ip, is_encrypted),
-            proxied: Offer::new(&node.config, proxy_ip, is_encrypted),
+            direct: reachable(&node.config, ip, is_encrypted),
+            proxied: reachable(&node.config, proxy_ip, is_encrypted),
             node,
             threads: Threads::new("registry-login", 2)?,
             checked: Mutex::default(),
@@ -121,18 +160,39 @@ impl Logins {
         })
     }
 
-    /// The principal of the client at `peer` that has sent these headers.
-    pub async fn principal(&self, headers: &HeaderMap, peer: IpAddr) -> Result<Principal, Error> {
+    pub fn tls_listeners(&self) -> impl Iterator<Item = &ListenerTls> {
+        self.direct.iter().filter_map(|it| it.tls.as_deref())
+    }
+
+    async fn offer(&self, headers: &HeaderMap, peer: IpAddr, chain: Chain) -> Result<Offer, Error> {
         let is_proxied = guard::is_proxied(headers);
-        let offer = if is_proxied { &self.proxied } else { &self.direct };
+        let listeners = if is_proxied { &self.proxied } else { &self.direct }.clone();
+        if listeners.is_empty() {
+            return Err(Error::new(Code::Forbidden, NO_LISTENER));
+        }
+        // A proxy's certificate says nothing about its clients.
+        if is_proxied || chain.is_empty() {
+            return Ok(Offer::new(&listeners, &Chain::default()));
+        }
+        let _share = self.threads.share(Owner::Address(source(peer))).await;
+        self.threads.run(move || Ok(Offer::new(&listeners, &chain))).await
+    }
+
+    /// The principal of the client at `peer` that has sent these headers and certificates.
+    pub async fn principal(
+        &self,
+        headers: &HeaderMap,
+        peer: IpAddr,
+        chain: Chain,
+    ) -> Result<Principal, Error> {
+        let offer = self.offer(headers, peer, chain).await?;
         let header = match headers.get(AUTHORIZATION) {
             Some(header) if !offer.logins.is_empty() => header.to_str().unwrap_or_default(),
-            _ if offer.is_anonymous => return Ok(Principal::ANONYMOUS),
-            _ if offer.logins.is_empty() => return Err(Error::new(Code::Forbidden, NO_LISTENER)),
-            _ => return Err(unauthorized()),
+            _ => return offer.without_login(),
         };
         let digest = Hash::Sha256.digest(header.as_bytes());
-        let claim = Claim { source: source(peer), is_proxied, digest };
+        let listeners = offer.logins.iter().map(|it| it.listener.to_string()).collect();
+        let claim = Claim { source: source(peer), listeners, digest };
         if let Some(principal) = self.trusted(&claim)? {
             return Ok(principal);
         }
@@ -147,7 +207,7 @@ impl Logins {
             return Err(Error::new(Code::TooManyLogins, TOO_MANY_LOGINS));
         }
         let node = self.node.clone();
-        let logins = offer.logins.clone();
+        let logins = offer.logins;
         let header = header.to_owned();
         let checked = self.threads.run(move || Ok(check(&node, &image, &logins, &header))).await?;
         let principal = checked.principal.clone();
