@@ -27,28 +27,57 @@ impl FromStr for Json {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Json, Invalid> {
-        Json::from_raw(serde_json::from_str(text)?, 0)
+        let raw: &RawValue = serde_json::from_str(text)?;
+        // This comes first, because building the tree reads the text once for each level.
+        if depth_of(text) > DEPTH_MAX {
+            return Err(invalid!("it is nested more than {DEPTH_MAX} deep"));
+        }
+        Json::from_raw(raw)
     }
 }
 
 impl Json {
-    fn from_raw(raw: &RawValue, depth: usize) -> Result<Json, Invalid> {
-        if depth > DEPTH_MAX {
-            return Err(invalid!("it is nested more than {DEPTH_MAX} deep"));
-        }
-        let inner = |raw: &RawValue| Json::from_raw(raw, depth + 1);
+    fn from_raw(raw: &RawValue) -> Result<Json, Invalid> {
         Ok(match raw.get().bytes().next() {
             Some(b'{') => {
                 let entries: IndexMap<String, &RawValue> = serde_json::from_str(raw.get())?;
-                let entries = entries.into_iter().map(|(key, raw)| inner(raw).map(|it| (key, it)));
+                let entries =
+                    entries.into_iter().map(|(key, raw)| Json::from_raw(raw).map(|it| (key, it)));
                 Json::Object(entries.collect::<Result<_, _>>()?)
             }
             Some(b'[') => {
                 let items: Vec<&RawValue> = serde_json::from_str(raw.get())?;
-                Json::Array(items.into_iter().map(inner).collect::<Result<_, _>>()?)
+                Json::Array(items.into_iter().map(Json::from_raw).collect::<Result<_, _>>()?)
             }
             Some(b'"') => Json::Text(serde_json::from_str(raw.get())?),
             _ => Json::Literal(raw.to_owned()),
         })
+    }
+}
+
+/// The most objects and arrays that are open at once in valid JSON.
+fn depth_of(text: &str) -> usize {
+    let mut depth = 0;
+    let mut deepest = 0;
+    let mut is_in_string = false;
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            b'{' | b'[' if !is_in_string => depth += 1,
+            b'}' | b']' if !is_in_string => depth -= 1,
+            _ => {}
+        }
+        deepest = deepest.max(depth);
+    }
+    deepest
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn brackets_in_strings_add_no_depth() {
+        assert_eq!(super::depth_of(r#"[{"]]]\"[[": "\\"}, [[1]]]"#), 3);
     }
 }

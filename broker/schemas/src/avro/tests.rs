@@ -78,6 +78,7 @@ fn invalid_schemas_are_refused() {
         refuses(parse(text), words);
     }
     for (field, words) in [
+        ("{'name':'a','type':'R','default':{}}", "R.a cannot have the default {}"),
         ("{'name':'a-b','type':'int'}", "the name \"a-b\""),
         ("{'name':'a','type':'int','default':null}", "R.a cannot have the default null"),
     ] {

@@ -7,6 +7,10 @@ use serde_json::Value;
 use super::library::{Types, default_of, short_name};
 use crate::format::{Invalid, invalid};
 
+/// The most levels of a default. One that lacks a field takes that field's default, which may be
+/// itself.
+const DEPTH_MAX: usize = 256;
+
 /// Checks names and defaults. Like Java before 1.12, it allows any namespace.
 pub(super) fn names_and_defaults(types: &Types<'_>) -> Result<(), Invalid> {
     for (name, &schema) in &types.0 {
@@ -17,7 +21,8 @@ pub(super) fn names_and_defaults(types: &Types<'_>) -> Result<(), Invalid> {
         let Schema::Record(record) = schema else { continue };
         for field in &record.fields {
             check_name(&field.name)?;
-            if let Some(default) = default_of(field).filter(|it| !fits(types, &field.schema, it)) {
+            if let Some(default) = default_of(field).filter(|it| !fits(types, &field.schema, it, 0))
+            {
                 let field = &field.name;
                 return Err(invalid!(
                     "the type of {name}.{field} cannot have the default {default}"
@@ -40,7 +45,8 @@ fn check_name(name: &str) -> Result<(), Invalid> {
 }
 
 /// Like Java, this takes any string for an enum or a fixed type.
-fn fits<'a>(types: &Types<'a>, schema: &'a Schema, default: &Value) -> bool {
+fn fits<'a>(types: &Types<'a>, schema: &'a Schema, default: &Value, depth: usize) -> bool {
+    let inner = |schema, value| depth < DEPTH_MAX && fits(types, schema, value, depth + 1);
     match (types.resolve(schema), default) {
         (Schema::Null, Value::Null) | (Schema::Boolean, Value::Bool(_)) => true,
         (Schema::Int, _) => default.as_i64().is_some_and(|it| i32::try_from(it).is_ok()),
@@ -50,16 +56,16 @@ fn fits<'a>(types: &Types<'a>, schema: &'a Schema, default: &Value) -> bool {
         (Schema::String | Schema::Enum(_), _) => default.is_string(),
         (Schema::Bytes | Schema::Decimal(_) | Schema::Fixed(_), _) => default.is_string(),
         (Schema::Array(array), Value::Array(items)) => {
-            items.iter().all(|it| fits(types, &array.items, it))
+            items.iter().all(|it| inner(&array.items, it))
         }
         (Schema::Map(map), Value::Object(entries)) => {
-            entries.values().all(|it| fits(types, &map.types, it))
+            entries.values().all(|it| inner(&map.types, it))
         }
-        (Schema::Union(union), _) => union.variants().iter().any(|it| fits(types, it, default)),
+        (Schema::Union(union), _) => union.variants().iter().any(|it| inner(it, default)),
         (Schema::Record(record), Value::Object(given)) => {
             record.fields.iter().all(|field| match given.get(&field.name) {
-                Some(value) => fits(types, &field.schema, value),
-                None => default_of(field).is_some(),
+                Some(value) => inner(&field.schema, value),
+                None => default_of(field).is_some_and(|it| inner(&field.schema, it)),
             })
         }
         _ => false,

@@ -18,8 +18,6 @@ use crate::format::{Invalid, invalid};
 
 /// The address of a schema that has no `$id`.
 pub(super) const MAIN_URL: &str = "registry:///";
-/// The longest chain of schemas that consist of a `$ref`. A longer one counts as a circle.
-const CHAIN_MAX: usize = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct NodeId(usize);
@@ -122,22 +120,44 @@ impl Graph {
             loader.nodes[link.node.0] = Node::Ref(target);
         }
         let graph = Graph { nodes: loader.nodes, main, documents: loader.documents };
-        if graph.nodes.iter().any(|node| graph.chain(node).nth(CHAIN_MAX).is_some()) {
-            return Err(invalid!("a $ref leads only to other $refs, in a circle"));
+        let mut visits = vec![Visit::NotYet; graph.nodes.len()];
+        if (0..graph.nodes.len()).any(|index| graph.leads_to_circle(NodeId(index), &mut visits)) {
+            return Err(invalid!("a $ref leads in a circle that enters no property and no item"));
         }
         Ok(graph)
     }
 
     /// The node with this id, or the one to which it refers.
     pub fn node(&self, id: NodeId) -> &Node {
-        self.chain(&self.nodes[id.0]).last().expect("a chain has its first node")
+        match &self.nodes[id.0] {
+            Node::Ref(target) => self.node(*target),
+            node => node,
+        }
     }
 
-    fn chain<'a>(&'a self, first: &'a Node) -> impl Iterator<Item = &'a Node> {
-        std::iter::successors(Some(first), |node| {
-            if let Node::Ref(target) = node { Some(&self.nodes[target.0]) } else { None }
-        })
+    /// Whether checking a value against this node would never end.
+    fn leads_to_circle(&self, id: NodeId, visits: &mut [Visit]) -> bool {
+        if visits[id.0] != Visit::NotYet {
+            return visits[id.0] == Visit::Begun;
+        }
+        let for_same_value = match &self.nodes[id.0] {
+            Node::Ref(next) | Node::Not(next) => vec![*next],
+            Node::AllOf(next) | Node::AnyOf(next) | Node::OneOf(next) => next.clone(),
+            Node::Typed(_, keywords) => keywords.dependent_schemas.values().copied().collect(),
+            Node::Anything | Node::Nothing | Node::Values(_) | Node::Condition => Vec::new(),
+        };
+        visits[id.0] = Visit::Begun;
+        let has_circle = for_same_value.into_iter().any(|it| self.leads_to_circle(it, visits));
+        visits[id.0] = Visit::Ended;
+        has_circle
     }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Visit {
+    NotYet,
+    Begun,
+    Ended,
 }
 
 fn main_url() -> Url {

@@ -89,6 +89,7 @@ fn invalid_schemas_are_refused() {
         (r#"{"oneOf": {}}"#, "#/oneOf must be an array"),
         (r#"{"pattern": "("}"#, "unclosed group"),
         (r##"{"$ref": "#"}"##, "circle"),
+        (r##"{"allOf": [{"not": {"$ref": "#"}}]}"##, "circle"),
         (r##"{"$ref": "#/$defs/a"}"##, "is not in the schema"),
         (r#"{"$ref": "http://127.0.0.1/a.json"}"#, "is not in the schema"),
         (&"[".repeat(100_000), "recursion limit"),
