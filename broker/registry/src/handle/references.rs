@@ -35,9 +35,9 @@ impl Handler<'_> {
         Ok(())
     }
 
-    /// Resolves a request's schema. The parser's errors can quote any import, so the user must be
-    /// allowed to read all of them.
-    pub(super) fn resolve_new(&self, schema: &Schema) -> Result<Resolved, Error> {
+    /// Resolves a schema that is to be validated or compared. The parser's findings can quote any
+    /// import, so the user must be allowed to read all of them.
+    pub(super) fn resolve_readable(&self, schema: &Schema) -> Result<Resolved, Error> {
         let mut walk = Walk::default();
         walk.visit(self.versions, schema, 0)?;
         for subject in walk.subjects {

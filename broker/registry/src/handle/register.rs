@@ -127,7 +127,7 @@ impl<'a> Handler<'a> {
     }
 
     fn parsed(&self, schema: &Schema) -> Result<&'a Parsed, Stop> {
-        let resolved = self.resolve_new(schema)?;
+        let resolved = self.resolve_readable(schema)?;
         match &self.findings.parsed {
             Some(parsed) if parsed.schema == resolved => Ok(parsed),
             _ => ask(Task::ParseNew, resolved),
@@ -230,7 +230,9 @@ impl<'a> Handler<'a> {
         }
         match new.problems.get(&(old.entry.guid, reader)) {
             Some(problems) => Ok(problems.iter().take(PROBLEMS_MAX).map(describe).collect()),
-            None => ask(Task::Check(old.entry.guid, reader), self.resolve_old(old.entry)?),
+            None => {
+                ask(Task::Check(old.entry.guid, reader), self.resolve_readable(&old.entry.schema)?)
+            }
         }
     }
 }
