@@ -38,7 +38,9 @@ fn unresolved(path: &Path, text: &str) -> Vec<String> {
             found.push(document.into());
         }
     }
-    let words = words(text);
+    // An assignment, such as that of a field named `rules` in Protobuf, cites nothing.
+    let prose = text.replace(" = ", " is ");
+    let words = words(&prose);
     for (index, word) in words.iter().enumerate() {
         let rest = &words[index + 1..];
         if matches!(*word, "rule" | "rules" | "Rule" | "Rules") {
