@@ -103,7 +103,7 @@ networkPolicy:
   enabled: false
   # Who may reach the Kafka port 9092, as entries of a NetworkPolicy's `from`. Default: the namespace's pods.
   clients: [{podSelector: {}}]
-  # Who may reach the console and the metrics on port 9644.
+  # Who may reach the console, the metrics and the schema registry on port 9644. Without logins, they can change schemas.
   monitoring: [{podSelector: {}}]
 
 # How Prometheus finds the metrics.
