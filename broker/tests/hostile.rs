@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use common::client::{Client, Topic, fetch_request, offsets_request, produce_request};
 use common::exposition::scrape;
+use common::process::Launch;
 use common::records::{self, batch, batch_of_size, idempotent};
 use common::{Broker, Options, TIMEOUT, eventually};
 use fastrand::Rng;
@@ -307,27 +308,34 @@ fn rule_12_promises_of_large_frames_cost_nothing() {
 
 #[test]
 fn unfinished_frames_are_bounded_together() {
+    // The broker gets a process of its own. After other tests have freed large blocks in this one,
+    // glibc would keep the old copies of a growing buffer.
     let _alone = alone();
-    let broker = Broker::start();
+    let broker = Launch { flags: "--shards 1 --memory 64M", ..Launch::default() }.start();
+    let resident_bytes = || broker.task().resident_bytes().unwrap();
     let mut good = broker.client();
     let topic = good.create("t", 1);
+    check_service(&mut good, &topic);
+    let before = eventually("the pool is prefaulted", || {
+        let earlier = resident_bytes();
+        std::thread::sleep(Duration::from_millis(500));
+        let mut threads = broker.task().threads().unwrap().into_iter();
+        let is_asleep = threads.any(|it| it.read("stat").contains("(ringlog-memory) S"));
+        (is_asleep && resident_bytes() < earlier + (1 << 20)).then_some(earlier)
+    });
+    // 40 connections each send 4 MiB of a frame that never ends. Only one is read at a time.
     let begun = vec![1; 4 << 20];
-    // Each connection sends 4 MiB of a frame that never ends. Only one is read at a time.
-    let begin_frame = |_| {
+    let mut held = Vec::new();
+    for _ in 0..40 {
         let mut client = broker.client();
         client.stream.write_all(&i32::to_be_bytes(90 << 20)).unwrap();
         client.stream.socket.set_write_timeout(Some(Duration::from_millis(50))).unwrap();
         _ = client.stream.write_all(&begun);
-        client
-    };
-    // The first ones fill the budget and touch the receive buffers, which takes varying amounts.
-    check_service(&mut good, &topic);
-    let mut held: Vec<_> = (0..8).map(begin_frame).collect();
-    let before = resident_bytes();
-    held.extend((0..40).map(begin_frame));
+        held.push(client);
+    }
     check_service(&mut good, &topic);
     let grown = resident_bytes().saturating_sub(before);
-    assert!(grown < GROWTH_BYTES_MAX / 2, "{grown} bytes");
+    assert!(grown < 24 << 20, "{grown} bytes");
 }
 
 /// Requests pile up behind a waiting fetch as they do behind a slow disk.
