@@ -231,8 +231,7 @@ impl<'a> Installer<'a> {
             process::output_of(Command::new("python3").args(["-m", "venv"]).arg(folder))?;
             let mut pip = Command::new(folder.join("bin/pip"));
             pip.args(["install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:"]);
-            // If the file has any hash, pip demands one for every package.
-            pip.arg("--requirement").arg(&requirements);
+            pip.args(["--require-hashes", "--requirement"]).arg(&requirements);
             process::output_of(&mut pip).map(drop)
         })?;
         let version = version_after(&requirements, &format!("{package}=="))?;
