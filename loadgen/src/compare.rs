@@ -22,6 +22,7 @@ mod plan;
 mod results;
 pub mod self_test;
 mod spread;
+pub mod tls;
 mod trial;
 
 /// The options of a comparison.
@@ -40,7 +41,7 @@ pub struct Arguments {
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
     with: Vec<(String, String)>,
     /// How many nodes to start for each run [default: 3 if a key is about replication or if `acks`
-    /// is varied, otherwise 1]
+    /// is varied, otherwise 1, and at least the workload's replication factor]
     #[arg(long, value_name = "COUNT")]
     nodes: Option<String>,
     /// Run at these rates, such as 10k,50k. 0 is full load [default: the workload's]
@@ -186,10 +187,11 @@ impl Session<'_> {
         rate: Option<&str>,
         is_first: bool,
     ) -> Result<(), Error> {
-        let mut order: Vec<&Configuration> = self.configurations.iter().collect();
+        let mut order: Vec<&Configuration> =
+            self.configurations.iter().filter(|it| it.workload == workload).collect();
         for round in 1..=self.arguments.rounds {
             for configuration in order.iter().take_while(|_| !interrupt::was_asked()) {
-                let options = configuration.options(workload, rate)?;
+                let options = configuration.options(rate)?;
                 let label = &configuration.label;
                 let rate = options.producing.rate;
                 if self.results.row(workload, rate, label).failure.is_some() {

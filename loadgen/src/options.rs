@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
+use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Parser, ValueEnum};
 use ringlog_client::Security;
 use ringlog_wire::batch::Compression;
@@ -79,6 +80,11 @@ pub struct Options {
     /// A Kafka client's properties file with the settings for TLS and SASL
     #[arg(long, env = "RINGLOG_COMMAND_CONFIG", value_name = "FILE", value_parser = read_security)]
     pub command_config: Option<Security>,
+    /// Whether the run must have TLS. `compare` then encrypts every connection of the nodes that it
+    /// starts. A running broker needs a --command-config that agrees [default: as that file says]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new())]
+    pub tls: Option<bool>,
     /// How long to measure, after the warm-up, such as 10s or 5m [default: 40s]
     #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     pub duration: Option<f64>,
@@ -286,6 +292,27 @@ impl Options {
     /// The value of `--timeout`.
     pub fn timeout(&self) -> Duration {
         Duration::from_secs_f64(self.timeout)
+    }
+
+    /// Whether the connections to the brokers are encrypted.
+    pub fn has_tls(&self) -> bool {
+        self.command_config.as_ref().is_some_and(|security| security.tls.is_some())
+    }
+
+    /// Checks that `--command-config` agrees with `--tls`. This is not a part of
+    /// [`Options::check`], because a comparison makes its certificates later.
+    pub(crate) fn check_tls(&self) -> Result<(), Error> {
+        let conflict = match self.tls {
+            Some(true) if !self.has_tls() => {
+                "this run needs TLS. Give a --command-config whose security.protocol is SSL or \
+                 SASL_SSL, or run in plain text with --tls=false"
+            }
+            Some(false) if self.has_tls() => {
+                "--tls=false conflicts with the security.protocol of --command-config"
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::Usage(conflict.into()))
     }
 
     /// How many worker threads run.

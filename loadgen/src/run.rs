@@ -36,6 +36,7 @@ use crate::worker::{Shared, Worker};
 /// # Errors
 /// The run could not start. A later failure is in the report, beside what was measured until then.
 pub fn run(options: &Options) -> Result<Report, Error> {
+    options.check_tls()?;
     crate::interrupt::watch()?;
     // A run that exceeds even the hard limit fails with the system's message.
     let maximum = getrlimit(Resource::Nofile).maximum;
@@ -109,6 +110,12 @@ fn prepare_and_measure(
     let starts = offsets(if options.start() == Start::Latest { LATEST } else { EARLIEST })?;
     let directories = cluster.directories();
     let mut plan = Plan { groups, starts, probe: Probe::find(&directories), ..Plan::default() };
+    if let Some(wanted) = options.topics.replication_factor
+        && let Some(topic) = cluster.topics.iter().find(|it| it.replicas != wanted as usize)
+    {
+        let found = topic.replicas;
+        plan.warnings.push(format!("A topic's replication factor was {found}, not {wanted}."));
+    }
     let mut keep_free = if options.writes() { options.keep_free } else { 0 };
     if keep_free > 0 && directories.iter().all(|directory| directory.free.is_none()) {
         keep_free = 0;

@@ -25,7 +25,8 @@ macro_rules! files {
 
 /// The names and texts of the workloads that are built into the program.
 pub const BUILT_IN: &[(&str, &str)] = files! {
-    "sticky" "keyed" "wide" "single" "lz4" "zstd" "bulk" "fanout" "retention" "backlog" "replay"
+    "production" "sticky" "keyed" "wide" "single" "lz4" "zstd" "bulk" "fanout"
+    "retention" "backlog" "replay"
 };
 
 /// The options that say where a run writes. A file from someone else must not choose that.

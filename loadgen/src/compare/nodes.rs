@@ -8,9 +8,11 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use ringlog_client::Security;
 use ringlog_wire::ErrorCode;
 use serde_json::Value;
 
+use super::tls::Tls;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::machine::on_cpus;
@@ -45,7 +47,11 @@ pub fn flag(key: &str, value: &str) -> String {
 #[derive(Default)]
 pub struct Nodes {
     /// The addresses of all nodes.
-    pub bootstrap: String,
+    bootstrap: String,
+    /// How clients connect, if `--tls` decides that.
+    security: Option<Security>,
+    /// The broker settings that turn TLS on.
+    tls_settings: Vec<String>,
     /// One on each disk. The first also has the logs of the nodes.
     folders: Vec<PathBuf>,
     processes: Vec<Child>,
@@ -66,11 +72,16 @@ impl Nodes {
                 .map_err(|it| Error::io(format!("create {}", folder.display()), it))?;
             nodes.folders.push(folder);
         }
+        nodes.security = match options.tls {
+            Some(true) => Some(nodes.prepare_tls()?),
+            Some(false) => Some(Security::default()),
+            None => None,
+        };
         for (cpus, address) in plan.cpus.iter().zip(clients) {
             let failed = |error| Error::io(format!("start {}", plan.program.display()), error);
             on_cpus(cpus, || nodes.add(plan, address, controllers).map_err(failed))?;
         }
-        let cluster = Cluster::new(options);
+        let cluster = Cluster::new(&nodes.aim(options));
         for address in clients {
             retry(options.timeout(), || {
                 nodes.check_running()?;
@@ -82,6 +93,24 @@ impl Nodes {
             nodes.read_settings(plan, &mut cluster.connect_to(&clients[0])?)
         })?;
         Ok(nodes)
+    }
+
+    /// Makes the certificates, and returns what a client needs to trust them.
+    fn prepare_tls(&mut self) -> Result<Security, Error> {
+        let tls = Tls::create(&self.folders[0])?;
+        self.tls_settings = tls.node_settings;
+        let path = tls.client_file.to_string_lossy();
+        Security::read(&path, |warning| say!("{warning}"))
+            .map_err(|error| Error::Usage(format!("{path}: {error}")))
+    }
+
+    /// The `options` with the address and the certificate of these nodes.
+    pub fn aim(&self, options: &Options) -> Options {
+        Options {
+            bootstrap_server: self.bootstrap.clone(),
+            command_config: self.security.clone().or_else(|| options.command_config.clone()),
+            ..options.clone()
+        }
     }
 
     /// What the first node runs with. An option that it does not report counts as it was given.
@@ -160,6 +189,7 @@ impl Nodes {
         if plan.is_memory_limited {
             command.env("RINGLOG_MEMORY", format!("{}M", 512 * plan.cpus[0].len()));
         }
+        command.args(self.tls_settings.iter().map(|setting| flag("set", setting)));
         command.args(plan.given.iter().map(|(key, value)| flag(key, value)));
         // In a group of its own, a node outlives Ctrl-C until the run has ended in order.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null());

@@ -39,39 +39,40 @@ pub enum Broker {
     Started(NodesPlan),
 }
 
-/// One combination of the varied values.
+/// One workload with one combination of the varied values.
 pub struct Configuration {
+    pub workload: String,
     pub label: String,
     pub broker: Broker,
     /// The varied keys other than `broker`, with their values.
     pub varied: Vec<(String, String)>,
     /// Why the configuration cannot be measured well.
     pub warnings: Vec<String>,
-    /// The options of the load that the workload overrides, and those that override it.
+    /// The options of the load that the workload overrides.
     defaults: Vec<&'static str>,
+    /// The workload, and the options that override it.
     load: Vec<String>,
     load_cpus: Vec<usize>,
 }
 
 impl Configuration {
     /// The options of a run. Without a `rate`, the workload decides.
-    pub fn options(&self, workload: &str, rate: Option<&str>) -> Result<Options, Error> {
-        let mut words = [&[workload.to_owned()], &self.load[..]].concat();
-        words.extend(rate.map(|rate| format!("--rate={rate}")));
-        let options = workload::resolve(&self.defaults, &words)?;
+    pub fn options(&self, rate: Option<&str>) -> Result<Options, Error> {
+        let options = resolve(&self.defaults, &self.load, rate)?;
         Ok(Options { cpus: Some(CpuList(self.load_cpus.clone())), ..options })
     }
 
-    /// Starts the nodes unless the broker runs already, and puts the address into `options`.
+    /// Starts the nodes unless the broker runs already, and aims `options` at the broker.
     pub fn start(&self, dirs: &[PathBuf], options: &mut Options) -> Result<Option<Nodes>, Error> {
         match &self.broker {
             Broker::Running(address) => {
                 options.bootstrap_server.clone_from(address);
+                options.check_tls()?;
                 Ok(None)
             }
             Broker::Started(plan) => {
                 let nodes = Nodes::start(plan, dirs, options)?;
-                options.bootstrap_server.clone_from(&nodes.bootstrap);
+                *options = nodes.aim(options);
                 Ok(Some(nodes))
             }
         }
@@ -94,6 +95,12 @@ impl Configuration {
     }
 }
 
+fn resolve(defaults: &[&str], load: &[String], rate: Option<&str>) -> Result<Options, Error> {
+    let mut words = load.to_vec();
+    words.extend(rate.map(|rate| format!("--rate={rate}")));
+    workload::resolve(defaults, &words)
+}
+
 /// The rates that are known in advance. Each gets its own part of the table.
 pub fn rates(arguments: &Arguments) -> Vec<Option<&str>> {
     let keyed = arguments.vary.iter().chain(&arguments.with).filter(|(key, _)| key == "rate");
@@ -110,14 +117,14 @@ pub fn canonical(key: &str) -> &str {
     workload::option_named(key).unwrap_or(key)
 }
 
-/// Makes and checks the configurations.
+/// Makes and checks the configurations of all workloads.
 pub fn configurations(arguments: &Arguments) -> Result<Vec<Configuration>, Error> {
     let shortcuts = [("nodes", &arguments.nodes), ("duration", &arguments.duration)];
     let mut fixed: Vec<(&str, &str)> = arguments.with.iter().map(|it| (&*it.0, &*it.1)).collect();
     fixed.extend(shortcuts.iter().filter_map(|(key, value)| Some((*key, value.as_deref()?))));
     let keys = fixed.iter().map(|it| it.0).chain(arguments.vary.iter().map(|it| &*it.0));
     let keys = keys.map(canonical).filter(|key| !matches!(*key, "topic-config" | "rate"));
-    if let Some(key) = repeated(keys) {
+    if let Some(key) = repeated(keys).or(repeated(arguments.workloads.iter().map(String::as_str))) {
         return Err(Error::Usage(format!("{key} is given twice")));
     }
     let mut combinations = vec![Vec::new()];
@@ -134,16 +141,30 @@ pub fn configurations(arguments: &Arguments) -> Result<Vec<Configuration>, Error
             return Err(Error::Usage(text));
         }
     }
+    let mut all = Vec::new();
+    for workload in &arguments.workloads {
+        all.extend(configurations_of(arguments, workload, &fixed, &combinations)?);
+    }
+    trial::check(arguments, &all)?;
+    Ok(all)
+}
+
+/// The configurations of one workload, which decides how many nodes they need.
+fn configurations_of(
+    arguments: &Arguments,
+    workload: &str,
+    fixed: &[(&str, &str)],
+    combinations: &[Vec<(&str, &str)>],
+) -> Result<Vec<Configuration>, Error> {
     let mut all: Vec<Configuration> = Vec::new();
-    for varied in &combinations {
+    for varied in combinations {
         let mut label = label(varied);
         if all.iter().any(|other| other.label == label) {
             label = format!("{label} #{}", all.len() + 1);
         }
-        all.push(configuration(arguments, label, &fixed, varied)?);
+        all.push(configuration(arguments, workload, label, fixed, varied)?);
     }
     equalize(&mut all);
-    trial::check(arguments, &all)?;
     Ok(all)
 }
 
@@ -183,12 +204,13 @@ fn label(varied: &[(&str, &str)]) -> String {
 
 fn configuration(
     arguments: &Arguments,
+    workload: &str,
     label: String,
     fixed: &[(&str, &str)],
     varied: &[(&str, &str)],
 ) -> Result<Configuration, Error> {
     let pairs: Vec<_> = fixed.iter().chain(varied).map(|it| (canonical(it.0), it.1)).collect();
-    let mut load = Vec::new();
+    let mut load = vec![workload.to_owned()];
     let mut given = Vec::new();
     for &(key, value) in &pairs {
         if let Some((_, advice)) = RESERVED.iter().find(|reserved| reserved.0.contains(&key)) {
@@ -210,9 +232,16 @@ fn configuration(
         warnings = check_running(arguments, &flags)?;
         Broker::Running(target.into())
     } else {
+        let options = resolve(&[], &load, rates(arguments)[0])?;
+        let has_file = value_of(&pairs, "command-config").is_some();
+        if has_file && options.tls.is_some() && !varied_brokers(arguments).any(is_address) {
+            let text = "command-config has no effect: tls decides how started nodes are reached";
+            return Err(Error::Usage(text.into()));
+        }
+        let nodes = count_nodes(arguments, &pairs, &options)?;
         let program = find_program(target);
         let version = version_of(&program, &flags)?;
-        let cpus = place_nodes(arguments, &pairs)?;
+        let cpus = place_nodes(arguments, &pairs, nodes)?;
         if BTreeSet::from_iter(cpus.concat()).len() < cpus.concat().len() {
             warnings.push("The nodes shared their CPUs with each other.".into());
         }
@@ -224,6 +253,7 @@ fn configuration(
     };
     let varied = varied.iter().filter(|(key, _)| *key != "broker");
     Ok(Configuration {
+        workload: workload.into(),
         label,
         broker,
         varied: varied.map(|&(key, value)| (key.into(), value.into())).collect(),
@@ -243,6 +273,12 @@ fn without_name(broker: &str) -> &str {
     broker.split_once('@').map_or(broker, |(_, target)| target)
 }
 
+/// The programs and addresses of `--vary broker`.
+fn varied_brokers(arguments: &Arguments) -> impl Iterator<Item = &str> {
+    let brokers = arguments.vary.iter().filter(|(key, _)| key == "broker");
+    brokers.flat_map(|(_, values)| values.split(',')).map(without_name)
+}
+
 fn is_address(target: &str) -> bool {
     target.contains(':') && !target.contains('/')
 }
@@ -253,8 +289,7 @@ fn check_running(arguments: &Arguments, flags: &[String]) -> Result<Vec<String>,
     let mut warnings = Vec::new();
     if !flags.is_empty() {
         let unused = format!("A running broker does not get {}.", flags.join(" "));
-        let brokers = arguments.vary.iter().filter(|(key, _)| key == "broker");
-        if brokers.flat_map(|(_, values)| values.split(',')).map(without_name).all(is_address) {
+        if varied_brokers(arguments).all(is_address) {
             return Err(Error::Usage(unused));
         }
         warnings.push(unused);
@@ -266,9 +301,12 @@ fn check_running(arguments: &Arguments, flags: &[String]) -> Result<Vec<String>,
 }
 
 /// The CPUs of each node.
-fn place_nodes(arguments: &Arguments, pairs: &[(&str, &str)]) -> Result<Vec<Vec<usize>>, Error> {
+fn place_nodes(
+    arguments: &Arguments,
+    pairs: &[(&str, &str)],
+    nodes: usize,
+) -> Result<Vec<Vec<usize>>, Error> {
     let (load_cpus, broker_cpus) = divide_cpus(arguments);
-    let nodes = count_nodes(arguments, pairs)?;
     let shards = value_of(pairs, "shards").and_then(|it| it.parse().ok());
     let per_node = shards.unwrap_or(broker_cpus.len() / nodes).max(1);
     // The nodes take the load's CPUs too, before two shards have to share one.
@@ -287,14 +325,22 @@ fn value_of<'a>(pairs: &[(&str, &'a str)], key: &str) -> Option<&'a str> {
     pairs.iter().rfind(|pair| pair.0 == key).map(|pair| pair.1)
 }
 
-fn count_nodes(arguments: &Arguments, pairs: &[(&str, &str)]) -> Result<usize, Error> {
+fn count_nodes(
+    arguments: &Arguments,
+    pairs: &[(&str, &str)],
+    options: &Options,
+) -> Result<usize, Error> {
+    let replicas = options.topics.replication_factor.unwrap_or(1) as usize;
     let of_replication = pairs.iter().find(|pair| pair.0.contains("replica"));
     let varies_acks = arguments.vary.iter().any(|(key, _)| key == "acks");
-    let default = if of_replication.is_some() || varies_acks { "3" } else { "1" };
-    match (value_of(pairs, "nodes").unwrap_or(default).parse(), of_replication) {
+    let default = if of_replication.is_some() || varies_acks { replicas.max(3) } else { replicas };
+    match (value_of(pairs, "nodes").map_or(Ok(default), str::parse), of_replication) {
         (Ok(1), Some((key, value))) if *value != "1" => {
             Err(Error::Usage(format!("{key} needs more than one node")))
         }
+        (Ok(nodes @ 1..), _) if nodes < replicas => Err(Error::Usage(format!(
+            "{replicas} replicas need as many nodes. Give more nodes, or a lower replication-factor"
+        ))),
         (Ok(nodes @ 1..=9), _) => Ok(nodes),
         _ => Err(Error::Usage("nodes: expected 1 to 9".into())),
     }

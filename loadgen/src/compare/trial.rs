@@ -18,15 +18,14 @@ pub fn check(arguments: &Arguments, all: &[Configuration]) -> Result<(), Error> 
         crate::interrupt::check()?;
         let settings = try_out(arguments, own, &runs)?;
         for (other, others) in all.iter().zip(&tried) {
-            let must_differ = other.target() == own.target() && other.varied != own.varied;
-            let equal = settings.iter().zip(others).position(|(one, other)| one == other);
-            if let Some(run) = equal.filter(|_| must_differ) {
+            let must_differ = other.workload == own.workload
+                && other.target() == own.target()
+                && other.varied != own.varied;
+            if must_differ && settings.iter().zip(others).any(|(one, other)| one == other) {
                 return Err(Error::Usage(format!(
                     "--vary has no effect: {} and {} would run {} with the same settings. The \
                      values mean the same, something overrides them, or the run does not use them",
-                    other.label,
-                    own.label,
-                    runs[run].workload.as_deref().unwrap_or_default(),
+                    other.label, own.label, own.workload,
                 )));
             }
         }
@@ -35,12 +34,11 @@ pub fn check(arguments: &Arguments, all: &[Configuration]) -> Result<(), Error> 
     Ok(())
 }
 
-/// The options for each workload at each rate. One rate stands for all those of `--percent`.
+/// The options for each rate. One rate stands for all those of `--percent`.
 fn runs_of(arguments: &Arguments, configuration: &Configuration) -> Result<Vec<Options>, Error> {
     let mut rates = plan::rates(arguments);
     rates.extend(arguments.percent.first().map(|_| Some("1")));
-    let workloads = arguments.workloads.iter();
-    workloads.flat_map(|it| rates.iter().map(|rate| configuration.options(it, *rate))).collect()
+    rates.into_iter().map(|rate| configuration.options(rate)).collect()
 }
 
 /// The settings that each of the `runs` would have. There is at least one run.
@@ -53,7 +51,11 @@ fn try_out(
     let nodes = configuration.start(&arguments.data_dir, &mut first)?;
     let mut all = Vec::new();
     for run in runs {
-        let run = Options { bootstrap_server: first.bootstrap_server.clone(), ..run.clone() };
+        let run = Options {
+            bootstrap_server: first.bootstrap_server.clone(),
+            command_config: first.command_config.clone(),
+            ..run.clone()
+        };
         let mut settings = read_back(&run, nodes.as_ref())?;
         // Nothing is read back about a login, so its file stands for it.
         settings.0.extend(configuration.varied.iter().find(|it| it.0 == "command-config").cloned());

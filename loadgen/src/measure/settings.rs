@@ -33,7 +33,7 @@ impl Settings {
         settings.set("duration", or_none(options.seconds()));
         settings.set("messages", or_none(options.messages));
         settings.set("verify", options.verify);
-        settings.set("TLS", options.command_config.as_ref().is_some_and(|it| it.tls.is_some()));
+        settings.set("TLS", options.has_tls());
         settings.set("producers", options.producing.producers);
         settings.set("groups", options.consuming.groups);
         if options.writes() {

@@ -155,5 +155,5 @@ fn setup(Shared { options, cluster, .. }: &Shared<'_>) -> String {
         .into_iter()
         .filter(|it| it.0 > 0)
         .map(|it| ringlog_client::counted(it.0, it.1, &format!("{}s", it.1)));
-    parts.collect::<Vec<_>>().join(", ")
+    parts.chain(options.has_tls().then(|| "clients with TLS".into())).collect::<Vec<_>>().join(", ")
 }
