@@ -16,7 +16,7 @@ ip address add 10.0.2.15/24 dev eth0
 disk=/dev/nvme0n1
 until [ -b $disk ]; do sleep 1; done
 case $DEVICE in
-nvme) type=ext4 ;;
+nvme | card) type=ext4 ;;
 btrfs) type=btrfs ;;
 integrity-*)
     type=${DEVICE#integrity-}
@@ -31,13 +31,25 @@ esac
 "mkfs.$type" -q $disk
 mount -t "$type" $disk /mnt
 
-# Each line on the second serial port kills the broker, and is answered with its exit status.
 exec 3<>"/dev/$CONTROL"
 stty -echo <&3
 ulimit -n 20000
 # The broker must not fall back to epoll unnoticed.
 export RINGLOG_IO_BACKEND=io_uring
 set +e
+
+if [ "$DEVICE" = card ]; then
+    # The send of a small reply ends long before its delivery. That of a large one stays in flight.
+    echo 4096 786432 786432 >/proc/sys/net/ipv4/tcp_wmem
+    ringlog --data-dir /mnt/data --memory 64M --listen 10.0.2.15:9092 --http-listen 0.0.0.0:8080 &
+    # Each line on the second serial port names a counter of TCP, and is answered with its value.
+    while read -r name <&3; do
+        awk -v name="$name" '/^Tcp:/ { if (at) print $at; for (i = 2; i <= NF; i++) if ($i == name) at = i }' /proc/net/snmp >&3
+    done
+    exit
+fi
+
+# Each line on the second serial port kills the broker, and is answered with its exit status.
 while true; do
     # Without a journal, nearly every write to a segment meets an append.
     for flags in "--durability written" "--journal-size 0" "--durability synced" "--io-backend epoll --journal-size 0"; do

@@ -1,8 +1,11 @@
 //! `cargo acceptance devices`: kills a loaded broker in a virtual machine whose disks checksum
-//! their writes. The machine has Debian's kernel, and `broker/tests/vm` has its scripts.
+//! their writes, and tests zero-copy sends through its network [`card`]. The machine has Debian's
+//! kernel, and `broker/tests/vm` has its scripts.
 //!
 //! The machine is emulated, so times mean nothing here. Its disk is throttled, which keeps writes
 //! in flight while appends go on, and while the broker is killed.
+
+mod card;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -18,11 +21,14 @@ use ringlog_testkit::process::{self, Subprocess};
 use ringlog_testkit::{Failure, TemporaryFolder, free_ports, http};
 
 use crate::cluster::harness::{require, words};
+use crate::cluster::sandbox;
 use crate::crash::Load;
 use crate::prober::Prober;
 use crate::promises::Promises;
 
 const DISK_BYTES: u64 = 4 << 30;
+/// The address that `vm/init.sh` gives the machine.
+const GUEST_IP: [u8; 4] = [10, 0, 2, 15];
 const PARTITIONS: u32 = 6;
 /// The messages of each producer in a second.
 const RATE: u32 = 500;
@@ -33,12 +39,16 @@ const COMPLAINTS: [&str; 4] = ["i/o error", "protection error", "checksum failed
 #[derive(clap::Args)]
 pub struct Arguments {
     /// The devices to try
-    #[arg(long, value_delimiter = ',', default_value = "nvme,integrity-ext4,integrity-xfs,btrfs")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "nvme,integrity-ext4,integrity-xfs,btrfs,card"
+    )]
     parts: Vec<Device>,
-    /// How many times the broker is killed on each
+    /// How many times the broker is killed on each disk
     #[arg(long, default_value_t = 24)]
     kills: u32,
-    /// Seed for the times of the kills
+    /// Seed for the times of the kills, and for the fetches
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Emulate an ARM64 machine, and run this build of ringlog in it
@@ -79,6 +89,8 @@ enum Device {
     IntegrityXfs,
     /// btrfs, which has checksums of its own
     Btrfs,
+    /// A network card that sends without a copy, with lost packets and resets (needs root)
+    Card,
 }
 
 impl Device {
@@ -89,24 +101,38 @@ impl Device {
             Device::IntegrityExt4 => "integrity-ext4",
             Device::IntegrityXfs => "integrity-xfs",
             Device::Btrfs => "btrfs",
+            Device::Card => "card",
         }
     }
 }
 
 /// Runs the parts. Returns an error if a check failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+    let has_card = arguments.parts.contains(&Device::Card);
+    require(!has_card || arguments.arm64.is_none(), "--arm64 needs --parts without card")?;
+    let architecture = if arguments.arm64.is_some() { &ARM64 } else { &X86_64 };
+    let debian = place.cache().join(format!("debian-{}", architecture.debian_name));
+    let mut download = Command::new(place.root().join("broker/tests/vm/download.sh"));
+    process::output_of(download.arg(architecture.debian_name).arg(&debian))?;
+    if has_card {
+        sandbox::enter(Vec::new())?;
+    }
     let image = TemporaryFolder::new(place.work(), "devices")?;
     let mut build = Command::new(place.root().join("broker/tests/vm/build.sh"));
-    let architecture = if arguments.arm64.is_some() { &ARM64 } else { &X86_64 };
     let ringlog = arguments.arm64.clone().unwrap_or_else(|| place.binaries().join("ringlog"));
-    build.arg(architecture.debian_name).arg(ringlog).arg(place.cache()).arg(image.path());
+    build.arg(debian).arg(ringlog).arg(image.path());
     let mut promises = Promises::default();
     promises.note("kernel", process::output_of(&mut build)?.trim().into());
     for device in &arguments.parts {
         promises.part = device.name();
         let folder = TemporaryFolder::new(place.work(), device.name())?;
         let mut guest = Guest::boot(architecture, image.path(), folder.path(), *device)?;
-        let outcome = kill_under_load(place, &mut guest, folder.path(), arguments, &mut promises);
+        let outcome = if *device == Device::Card {
+            card::run(&guest, arguments.seed, &mut promises)
+                .map_err(|why| guest.emulator.failure(&format!("has failed: {why}")))
+        } else {
+            kill_under_load(place, &mut guest, folder.path(), arguments, &mut promises)
+        };
 
         let console = guest.emulator.log_text().to_lowercase();
         let count = |text: &str| console.matches(text).count() as u64;
@@ -160,7 +186,18 @@ impl Guest {
         for name in ["kernel", "initramfs"] {
             fs::hard_link(image.join(name), folder.join(name))?;
         }
-        let [broker, http, control] = [1; 3].map(free_ports);
+        let [mut broker, mut http, control] = [1; 3].map(free_ports);
+        let network = if device == Device::Card {
+            // QEMU's user network is a proxy, whose buffers would take whole replies.
+            sandbox::add_tap("tap0", "10.0.2.2/24")?;
+            broker = (GUEST_IP, 9092).into();
+            http = (GUEST_IP, 8080).into();
+            "tap,model=vmxnet3,ifname=tap0,script=no,downscript=no".into()
+        } else {
+            format!(
+                "user,model=virtio,restrict=on,hostfwd=tcp:{broker}-:9092,hostfwd=tcp:{http}-:8080"
+            )
+        };
         let host = control.ip();
         let port = control.port();
         let protection = if device == Device::Nvme { ",ms=8,pi=1" } else { "" };
@@ -168,8 +205,7 @@ impl Guest {
             "-accel tcg -m 1G -display none -no-reboot -kernel kernel -initrd initramfs \
              -serial stdio -chardev socket,id=control,host={host},port={port},server=on,wait=off \
              -drive id=d,file=disk,if=none,format=raw,cache=unsafe,throttling.iops-write=500 \
-             -device nvme,serial=1 -device nvme-ns,drive=d{protection} \
-             -nic user,model=virtio,restrict=on,hostfwd=tcp:{broker}-:9092,hostfwd=tcp:{http}-:8080"
+             -device nvme,serial=1 -device nvme-ns,drive=d{protection} -nic {network}"
         );
         let parameters = format!(
             "{} loglevel=5 panic=-1 DEVICE={} PORT={}",
@@ -187,14 +223,19 @@ impl Guest {
         Ok(guest)
     }
 
-    fn kill_and_restart(&mut self) -> Result<(), Failure> {
+    /// Sends a line to `vm/init.sh`, and returns its answer.
+    fn ask(&self, line: &str) -> Result<String, Failure> {
         let mut control = TcpStream::connect(self.control)?;
         control.set_read_timeout(Some(Duration::from_secs(120)))?;
-        control.write_all(b"\n")?;
-        let mut status = String::new();
-        BufReader::new(control).read_line(&mut status)?;
+        writeln!(control, "{line}")?;
+        let mut answer = String::new();
+        BufReader::new(control).read_line(&mut answer)?;
+        Ok(answer.trim().into())
+    }
+
+    fn kill_and_restart(&mut self) -> Result<(), Failure> {
         // A shell reports SIGKILL as 128 + 9.
-        if status.trim() != "137" {
+        if self.ask("kill")? != "137" {
             return Err(self.emulator.failure("has a broker that ended by itself"));
         }
         self.await_ready()

@@ -14,7 +14,7 @@
 //! | `documents` | runs the commands of the README and of the getting-started page |
 //! | `loadgen` | checks the load generator against real nodes, and beside Kafka's Java clients |
 //! | `large-machine` | checks one broker with up to 64 shards, and with throttled or frozen disks |
-//! | `devices` | kills the broker in a virtual machine whose disks checksum their writes |
+//! | `devices` | a virtual machine with disks that checksum their writes, and a lossy network |
 //! | `soak` | runs for an hour at half load; memory, descriptors and disk use must not grow |
 //! | `record` | runs a proxy that saves clients' frames as seeds for the fuzz targets |
 //! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |

@@ -12,7 +12,13 @@ const CLIENT_ID: &str = "ringlog-raw";
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 
-fn frame<M: Message>(api: &api::Api, version: i16, correlation_id: i32, request: &M) -> Vec<u8> {
+/// The frame of any request.
+pub fn frame<M: Message>(
+    api: &api::Api,
+    version: i16,
+    correlation_id: i32,
+    request: &M,
+) -> Vec<u8> {
     client::encode_request(api, version, correlation_id, Some(CLIENT_ID), |out| {
         request.write(version, out);
     })

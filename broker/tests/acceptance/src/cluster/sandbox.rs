@@ -59,6 +59,15 @@ fn ip(arguments: &str) -> Result<(), Failure> {
     process::run("ip", arguments.split(' ')).map(drop)
 }
 
+/// Makes the interface `name` for a virtual machine's network card, and gives this side of it an
+/// `address` with its prefix length. To be called after [`enter`].
+pub fn add_tap(name: &str, address: &str) -> Result<(), Failure> {
+    assert!(is_entered()?, "refusing to change the host's network: call `enter` first");
+    ip(&format!("tuntap add {name} mode tap"))?;
+    ip(&format!("address add {address} dev {name}"))?;
+    ip(&format!("link set {name} up"))
+}
+
 /// The mount point of an ext4 file system on a loop device.
 pub struct Disk(PathBuf);
 
