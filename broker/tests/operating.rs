@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use crate::common::cli::Cli;
-use crate::common::client::Client;
+use crate::common::client::{Client, produce_request};
 use crate::common::exposition::{Page, get, scrape, scrape_fresh};
 use crate::common::process::{Launch, Signal};
 use crate::common::records::{batch, batch_of_size};
@@ -12,6 +12,7 @@ use crate::common::{Broker, Options, TIMEOUT, eventually};
 use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_topics::{self, DeleteTopicsResponse};
+use ringlog_wire::api::produce;
 
 const ANY: &str = "127.0.0.1:0";
 
@@ -314,8 +315,22 @@ fn a_silent_connection_is_closed_after_connections_max_idle_ms() {
     assert!(idle.is_closed());
     let page = scrape_fresh(&broker);
     let killed = "kafka_server_socketservermetrics_expired_connections_killed_total";
-    assert_eq!(page.sum(killed, &[]), 1.0);
+    assert_eq!(page.sum(killed, &[]), 0.0, "no SASL session has expired");
+    assert_eq!(page.sum("ringlog_connections_idle_closed_total", &[]), 1.0);
     assert_eq!(page.sum("kafka_server_socketservermetrics_connections", &[]), 0.0);
+}
+
+#[test]
+fn a_failed_produce_with_acks_0_is_no_protocol_error() {
+    let broker = Broker::start_with(options(1));
+    let mut client = broker.client();
+    let topic = client.create("orders", 1);
+    client.send(&produce::API, 7, &produce_request(0, &topic, 9, batch(&[b"nowhere"])));
+    assert!(client.is_closed());
+    let page = scrape_fresh(&broker);
+    let closed = |reason| page.get("ringlog_connections_refused_total", &[("reason", reason)]);
+    assert_eq!(closed("protocol"), Some(0.0));
+    assert_eq!(closed("acks_0_failed"), Some(1.0));
 }
 
 #[test]

@@ -156,7 +156,7 @@ fn a_session_is_renewed_on_its_connection_or_lapses() {
     eventually("the end of the session", || (!is_served(&mut client)).then_some(()));
     let metrics = node.get("/metrics");
     assert!(metrics.contains("successful_reauthentication_total 1\n"), "{metrics}");
-    assert!(metrics.contains("ringlog_sessions_lapsed_total 1\n"), "{metrics}");
+    assert!(metrics.contains("expired_connections_killed_total 1\n"), "{metrics}");
 }
 
 #[test]

@@ -153,6 +153,28 @@ fn a_full_disk_names_its_largest_topic_and_the_refused_producers_to_kafka_client
     });
 }
 
+#[test]
+fn refused_and_repeated_batches_take_no_disk_space() {
+    tell_with_own(Setup { shards: 1, ..ALONE }, async |story| {
+        let partitions = Vec::from_iter(0..20);
+        story.create_topic("orders", 20, &[1], &[]).await;
+        let batch = |sequence| of_producer(sequence, false, None, &"x".repeat(100_000));
+        story.produce_batch("orders", &batch(0)).await;
+        sim::sleep(seconds(10)).await;
+        let margin = story.metric(1, "ringlog_disk_free_bytes").await
+            - story.metric(1, "ringlog_disk_available_bytes").await;
+        // This leaves room for half of a request.
+        story.broker(1).machine.fill_disk(margin + 1_000_000, seconds(60));
+        sim::sleep(seconds(3)).await;
+        for (sequence, code) in [(5, ErrorCode::OutOfOrderSequenceNumber), (0, ErrorCode::None)] {
+            let codes = story.try_produce(1, "orders", &partitions, ALL, &batch(sequence)).await;
+            assert_eq!(codes, [code; 20]);
+        }
+        let codes = story.try_produce(1, "orders", &partitions, ALL, &batch(1)).await;
+        assert_eq!([codes[0], codes[19]], [ErrorCode::None, ErrorCode::KafkaStorageError]);
+    });
+}
+
 async fn figures(story: &Story) -> Box<Figures> {
     survey(story, 1).await.snapshots.remove(0).figures.unwrap()
 }
