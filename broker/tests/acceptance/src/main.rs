@@ -125,7 +125,7 @@ enum Suite {
     Loadgen(loadgen::Arguments),
     /// Count what requests cost with up to 64 shards, and write to throttled or frozen disks
     LargeMachine(large_machine::Arguments),
-    /// Kill the broker in a virtual machine whose disks checksum their writes
+    /// A virtual machine with disks that checksum their writes, and a lossy network (needs root)
     Devices(devices::Arguments),
     /// Record the frames between clients and a broker, as seeds for the fuzz targets
     Record(record::Arguments),

@@ -41,7 +41,8 @@ const RECEIVE_BUFFER_BYTES: usize = 32 << 10;
 /// In this version, a response for one partition ends with its records.
 const FETCH_VERSION: i16 = 4;
 /// Drops 3 % of the packets with records, after the card has sent them.
-const LOSS: &str = "add table ip loss; add chain ip loss in { type filter hook input priority 0; }; \
+const LOSS: &str = "add table ip loss; \
+    add chain ip loss in { type filter hook input priority 0; }; \
     add rule ip loss in tcp sport 9092 meta length > 1000 numgen random mod 100 < 3 drop";
 
 /// What a consumer does in the middle of each reply.
