@@ -4,6 +4,10 @@
 //! Each pair of measurements starts a new broker and writes the updates with compaction off. A
 //! producer then runs twice at a fixed rate, on another topic of the same shard: once alone, and
 //! once while the cleaner runs. The order of the two runs alternates.
+//!
+//! The last part, [`sustained`], checks that a topic stays level under heavy writes.
+
+mod sustained;
 
 use std::os::unix::fs::MetadataExt;
 use std::thread::sleep;
@@ -22,7 +26,7 @@ use crate::data_dir::DataDir;
 use crate::promises::Promises;
 use crate::updates::{Checked, TOPIC, Updates};
 
-/// The time limit of the experiment. A pair is skipped if it would probably exceed the limit.
+/// The time limit of all pairs. A pair is skipped if it would probably exceed the limit.
 const TIME_MAX: Duration = Duration::from_secs(600);
 /// The maximum duration of the producer's run without compaction.
 const ALONE_MAX: Duration = Duration::from_secs(10);
@@ -48,6 +52,8 @@ pub struct Arguments {
     /// The producer's messages a second, in requests of 100 × 100 bytes
     #[arg(long, default_value_t = 200_000)]
     rate: u64,
+    #[command(flatten)]
+    sustained: sustained::Arguments,
     /// Further arguments of `ringlog`
     #[arg(last = true)]
     broker: Vec<String>,
@@ -65,6 +71,19 @@ struct Pair {
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let machine = Machine::read(place)?;
     process::pin_to(LOAD_CPU)?;
+    let mut promises = Promises::default();
+    if arguments.pairs > 0 {
+        measure_pairs(place, arguments, &mut promises)?;
+    }
+    sustained::measure(place, &arguments.sustained, &arguments.broker, &mut promises)?;
+    promises.report(place, &machine, "compaction")
+}
+
+fn measure_pairs(
+    place: &Place,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     let started = Instant::now();
     let mut pairs = Vec::<Pair>::new();
     for number in 1..=arguments.pairs {
@@ -82,7 +101,6 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let spread = |figure: fn(&Pair) -> f64| Spread::of(pairs.iter().map(figure)).ok_or("no pair");
     let sum = |count: fn(&Pair) -> u64| pairs.iter().map(count).sum();
     let Arguments { updates, keys, rate, .. } = arguments;
-    let mut promises = Promises::default();
     promises.part = "cleaner";
     promises.note("pairs", format!("{}, each of {updates} updates over {keys} keys", pairs.len()));
     promises.note("seconds", spread(|pair| pair.time.as_secs_f64())?.text());
@@ -96,7 +114,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     promises.note("p99.9 during compaction, µs", spread(|pair| pair.compacting.p999_us)?.text());
     let ratio = spread(|pair| pair.compacting.p99_us / pair.alone.p99_us)?;
     promises.note("p99 ratio of a pair", ratio.text());
-    promises.report(place, &machine, "compaction")
+    Ok(())
 }
 
 /// With `alone_first`, the producer runs alone for that long before the compaction. Otherwise it
