@@ -106,6 +106,7 @@ const WARNINGS: &[Check] = &[
     long_waits,
     filling_coordinators,
     many_partitions,
+    lagging_compaction,
     stuck_letters,
     settled_transactions,
     saturated_shards,
@@ -264,6 +265,10 @@ fn filling_coordinators(survey: &Survey) -> Vec<String> {
 
 fn many_partitions(survey: &Survey) -> Vec<String> {
     Vec::from_iter(survey.snapshots.iter().find_map(|shard| shard.partitions_warning.clone()))
+}
+
+fn lagging_compaction(survey: &Survey) -> Vec<String> {
+    survey.snapshots.iter().filter_map(|shard| shard.compaction_warning.clone()).collect()
 }
 
 fn waiting_balancing(survey: &Survey) -> Vec<String> {

@@ -273,6 +273,10 @@ pub struct CleanupCounters {
     pub uncleanable: u64,
     /// The dirty share of the dirtiest log that was due when the cleaner last looked.
     pub dirty_percent: u64,
+    /// The bytes of compacted logs that are not compacted yet.
+    pub dirty_bytes: u64,
+    /// Whether those bytes keep rising, although the cleaner is never idle.
+    pub is_falling_behind: bool,
 }
 
 /// What has gone wrong with a shard's logs since the start.

@@ -328,7 +328,7 @@ fn topics(text: &mut Text, shards: &[Shard<'_>]) {
 }
 
 fn cleaner(text: &mut Text, shards: &[Shard<'_>]) {
-    let rows: [Row<Figures>; 5] = [
+    let rows: [Row<Figures>; 7] = [
         (
             "ringlog_cleaner_rounds_total",
             Kind::Counter,
@@ -355,6 +355,18 @@ fn cleaner(text: &mut Text, shards: &[Shard<'_>]) {
             Kind::Gauge,
             "Partitions that are not compacted because a file is corrupt.",
             |it| it.cleanup.uncleanable,
+        ),
+        (
+            "ringlog_cleaner_dirty_bytes",
+            Kind::Gauge,
+            "Bytes of compacted partitions that are not compacted yet, with their newest segments.",
+            |it| it.cleanup.dirty_bytes,
+        ),
+        (
+            "ringlog_cleaner_shards_falling_behind",
+            Kind::Gauge,
+            "Shards on which compaction does not keep up with the writes.",
+            |it| it.cleanup.is_falling_behind.into(),
         ),
     ];
     for (name, kind, help, figure) in rows {

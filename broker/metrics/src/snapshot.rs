@@ -284,6 +284,8 @@ pub struct Snapshot {
     pub coordinator_warning: Option<String>,
     /// The warning that the shard has too many replicas for its memory.
     pub partitions_warning: Option<String>,
+    /// Says that compaction does not keep up with the writes.
+    pub compaction_warning: Option<String>,
     /// Whether a coordinator or a share partition has panicked recently.
     pub has_internal_error: bool,
     /// Whether the shard should have journals, and cannot write them.

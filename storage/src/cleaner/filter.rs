@@ -167,6 +167,15 @@ impl Filter {
     }
 }
 
+/// Whether [`Filter::copy_batch`] neither keeps nor learns anything of this mapped batch, unless
+/// the map has one of its offsets.
+pub(super) fn depends_only_on_map(plan: &Plan, header: &BatchHeader) -> bool {
+    header.base_offset >= plan.dirty.start
+        && !header.is_transactional()
+        && !header.is_control()
+        && !plan.keeps_header(header)
+}
+
 fn is_past_horizon(plan: &Plan, header: &BatchHeader) -> bool {
     !plan.keeps_tombstones && header.delete_horizon().is_some_and(|horizon| horizon <= plan.now_ms)
 }

@@ -11,7 +11,9 @@
 mod filter;
 mod offset_map;
 mod output;
+mod pace;
 pub(crate) mod plan;
+mod spans;
 pub(crate) mod swap;
 
 use std::collections::BTreeMap;
@@ -24,11 +26,13 @@ use crate::segment::file_name;
 use filter::Filter;
 use offset_map::OffsetMap;
 use output::Output;
+pub use pace::{Backlog, Pace};
 pub use plan::{CleanError, Plan};
+use spans::Spans;
 pub use swap::Swap;
 
-/// The bytes that one step reads at most. This is about the size of one produce request, because
-/// such a request may have to wait for the step.
+/// The bytes that one step reads at most, unless it is urgent. This is about the size of one
+/// produce request, because such a request may have to wait for the step.
 pub const STEP_READ_BYTES_MAX: usize = 64 << 10;
 
 /// The memory that a round may use.
@@ -39,7 +43,7 @@ pub struct Limits {
     /// The share of the slots that may be filled (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,
     /// Bytes that a step writes (`log.cleaner.io.buffer.size`). A step reads the same amount, but
-    /// at most [`STEP_READ_BYTES_MAX`] and at least one batch.
+    /// at least one batch, and at most [`STEP_READ_BYTES_MAX`] unless it is urgent.
     pub step_bytes: usize,
 }
 
@@ -73,8 +77,10 @@ enum Phase {
 pub struct Cleaner {
     plan: Plan,
     step_bytes: usize,
+    is_urgent: bool,
     phase: Phase,
     filter: Filter,
+    spans: Spans,
     /// The segment being written; `None` while mapping and between groups.
     output: Option<Output>,
     /// The segment being read, as an index into the plan.
@@ -96,8 +102,10 @@ impl Cleaner {
         let map = OffsetMap::new(limits.map_bytes, limits.load_factor, secret);
         Cleaner {
             step_bytes: limits.step_bytes.max(HEADER_BYTES),
+            is_urgent: false,
             phase: Phase::Starting,
             filter: Filter::new(map, plan.dirty.start),
+            spans: Spans::new(&plan, limits.step_bytes),
             output: None,
             segment: plan.segments.partition_point(|it| it.offsets.end <= plan.dirty.start),
             position: 0,
@@ -107,6 +115,11 @@ impl Cleaner {
             traffic: Traffic::default(),
             plan,
         }
+    }
+
+    /// Says whether the next steps are urgent. Those are larger, and so cost less for each byte.
+    pub fn set_urgent(&mut self, is_urgent: bool) {
+        self.is_urgent = is_urgent;
     }
 
     /// The traffic since the last call.
@@ -160,6 +173,7 @@ impl Cleaner {
         let base_offset = self.plan.segments[self.segment].offsets.start;
         self.filter.mapped_to = self.filter.mapped_to.max(base_offset);
         if self.filter.is_map_full || base_offset >= self.plan.dirty.end {
+            self.spans.keep_obsolete(self.filter.map.offsets());
             self.phase = Phase::Copying;
             self.segment = 0;
             self.position = 0;
@@ -199,7 +213,12 @@ impl Cleaner {
             self.filter.begin_segment(self.plan.aborted_in(disk, self.segment)?);
             self.next_offset = offsets.start;
         }
-        let work_max = self.step_bytes.min(STEP_READ_BYTES_MAX);
+        let is_copying = self.output.is_some();
+        if is_copying {
+            self.skip_obsolete();
+        }
+        let work_max =
+            if self.is_urgent { self.step_bytes } else { self.step_bytes.min(STEP_READ_BYTES_MAX) };
         self.fill(disk, &path, work_max)?;
         if let Ok(first) = BatchHeader::parse(&self.buffer) {
             // The length is outside the CRC, so it must not decide alone what is allocated.
@@ -213,6 +232,9 @@ impl Cleaner {
         let mut work = 0;
         while self.position < size && work < work_max {
             let position = self.position;
+            if is_copying && self.spans.begins_at(self.segment, position) {
+                break;
+            }
             let corrupt = |error| CleanError::at(&path, position, error);
             let batch = match Batch::parse(&self.buffer[used..]) {
                 Err(BatchError::Truncated { .. }) if used > 0 => break,
@@ -230,8 +252,12 @@ impl Cleaner {
                 None => self.filter.map_batch(&self.plan, &batch),
             }
             .map_err(corrupt)?;
-            if self.output.is_none() && self.filter.is_map_full {
-                break;
+            if !is_copying {
+                if self.filter.is_map_full {
+                    break;
+                }
+                let is_needed = !filter::depends_only_on_map(&self.plan, header);
+                self.spans.push(self.segment, position, header, is_needed);
             }
             used += header.size();
             self.position += header.size() as u64;
@@ -244,6 +270,15 @@ impl Cleaner {
             self.position = 0;
         }
         Ok(())
+    }
+
+    /// Moves past the next batches of the current segment, if mapping has found them obsolete.
+    fn skip_obsolete(&mut self) {
+        while let Some(span) = self.spans.take_at(self.segment, self.position) {
+            self.position = span.positions.end;
+            self.next_offset = span.offsets.end;
+            self.buffer.clear();
+        }
     }
 
     /// Reads until the buffer holds `bytes`, or the rest of the segment.

@@ -55,6 +55,11 @@ impl OffsetMap {
         self.slots[self.probe(low, high)][2].checked_sub(1).map(|offset| offset as i64)
     }
 
+    /// The latest offsets of all keys, in any order.
+    pub fn offsets(&self) -> impl Iterator<Item = i64> {
+        self.slots.iter().filter_map(|slot| slot[2].checked_sub(1)).map(|offset| offset as i64)
+    }
+
     /// The slot that holds a digest, or the free one where it belongs.
     fn probe(&self, low: u64, high: u64) -> usize {
         let mut at = ((u128::from(low) * self.slots.len() as u128) >> 64) as usize;

@@ -93,9 +93,11 @@ impl Output {
         let modified_ms = plan.segments[self.group.end - 1].modified_ms;
         disk.set_modified(&self.path, modified_ms)?;
         disk.sync_dir(&plan.dir)?;
+        let replaced = &plan.segments[self.group];
         Ok(Swap {
             dir: plan.dir.clone(),
-            replaced: plan.segments[self.group].iter().map(|old| old.offsets.start).collect(),
+            replaced: replaced.iter().map(|old| old.offsets.start).collect(),
+            replaced_bytes: replaced.iter().map(|old| old.size).sum(),
             offsets: self.offsets,
             size: self.written,
             first_timestamp: self.first_timestamp.unwrap_or(-1),

@@ -33,6 +33,7 @@ pub struct Swap {
     pub(crate) dir: PathBuf,
     /// The base offsets of the segments that it replaces, ascending.
     pub(crate) replaced: Vec<i64>,
+    pub(crate) replaced_bytes: u64,
     /// From its base offset to the end of its last batch.
     pub(crate) offsets: Range<i64>,
     pub(crate) size: u64,
@@ -46,6 +47,11 @@ pub struct Swap {
 }
 
 impl Swap {
+    /// By how many bytes the swap shrinks its log.
+    pub fn removed_bytes(&self) -> u64 {
+        self.replaced_bytes.saturating_sub(self.size)
+    }
+
     /// Renames the files; blocks. Call it between [`Log::begin_swap`](crate::Log::begin_swap) and
     /// [`Log::finish_swap`](crate::Log::finish_swap). Returns the `.deleted` files, which the
     /// caller removes later.

@@ -33,6 +33,12 @@ impl<M: Memory> Log<M> {
         self.cleaning.offset
     }
 
+    /// The size of the segments that are not wholly compacted, including the active one.
+    pub fn dirty_bytes(&self) -> u64 {
+        let first = self.segment_for(self.cleaning.offset.max(self.local_start));
+        self.segments.range(first..).map(|it| it.size).sum()
+    }
+
     /// Whether a round is in progress. During a round, the log must not be closed, truncated,
     /// reopened or removed.
     pub fn is_cleaning(&self) -> bool {

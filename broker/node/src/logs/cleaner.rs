@@ -4,6 +4,9 @@
 //! A swap runs on the shard's ordered helper thread, like every read that opens a file by name. So
 //! such a read either opens the old file, or completes after the log has declared its plan stale.
 //!
+//! Steps yield to clients: they wait in the disk scheduler, and pause while the shard writes. The
+//! steps that [`Pace`] calls urgent do neither, but keep their low CPU priority.
+//!
 //! Invariant: a log is not removed, reopened or closed during its round. The round is cancelled
 //! after the step in flight.
 
@@ -22,10 +25,12 @@ use ringlog_metadata::TopicPartition;
 use ringlog_metadata::rules::CleanerSettings;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::Queue;
-use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, STEP_READ_BYTES_MAX, Swap, Traffic};
+use ringlog_storage::cleaner::{Backlog, CleanError, Cleaner, Pace, Progress};
+use ringlog_storage::cleaner::{STEP_READ_BYTES_MAX, Swap, Traffic};
 use ringlog_storage::{DiskError, DiskErrorKind};
 
 use crate::context::Context;
+use crate::context::logs::Hosted;
 use crate::memory::account::{Charge, Use};
 use crate::message::event::Event;
 use crate::message::{CleanerJob, Completion, Message};
@@ -35,10 +40,6 @@ use crate::message::{CleanerJob, Completion, Message};
 const FLUSH_POLL: Duration = Duration::from_millis(10);
 /// How often a round that lacks disk space checks whether removing deleted files has freed some.
 const SPACE_POLL: Duration = Duration::from_millis(250);
-/// Even while it pauses for producers, the cleaner may do I/O at this many times the growth rate of
-/// the compacted logs. With the default dirty ratio it reads 3 bytes and writes 1 for each new
-/// byte.
-const TRAFFIC_PER_NEW_BYTE: u64 = 4;
 /// The longest pause after a step, so that a tiny rate limit can be corrected at run time.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -54,10 +55,8 @@ pub struct LogCleaner {
     /// milliseconds. Such a log is skipped for `log.cleaner.backoff.ms`. It is also never retried
     /// directly after a failed round, because failing logs could otherwise starve the healthy ones.
     postponed: BTreeMap<LogKey, i64>,
-    /// The sizes of the compacted logs at the last tick, bytes.
+    /// The sizes of the compacted logs at the last tick, less what swaps have removed since, bytes.
     sizes: BTreeMap<LogKey, u64>,
-    /// How fast the compacted logs grew between the last two ticks, in bytes per second.
-    growth: u64,
     /// The value of `log.cleaner.dedupe.buffer.size` about which the shard has warned.
     reported_map_size: Option<String>,
 }
@@ -72,6 +71,8 @@ struct Round {
     resumes_at: Instant,
     /// The memory that the cleaner had before its last job.
     memory: Charge,
+    /// A round that directly follows this one takes it over.
+    pace: Pace,
 }
 
 impl LogCleaner {
@@ -79,13 +80,13 @@ impl LogCleaner {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.uncleanable.retain(|log_key| is_compacted(cx, *log_key));
         cx.counters.cleanup.uncleanable = self.uncleanable.len() as u64;
-        self.measure_growth(cx);
+        self.check_pace(cx);
         let now_ms = cx.core.steady_ms();
         let idle_ms = now_ms - *self.idle_since_ms.get_or_insert(now_ms);
 
         self.postponed.retain(|log_key, _| is_compacted(cx, *log_key));
         if self.round.is_none() && idle_ms >= settings(cx).backoff_ms {
-            self.begin_round(cx, true);
+            self.begin_round(cx, true, None);
         }
     }
 
@@ -94,13 +95,54 @@ impl LogCleaner {
         self.uncleanable.remove(&log_key);
     }
 
-    fn measure_growth(&mut self, cx: &Context<'_>) {
+    /// What an operator must know if compaction does not keep up.
+    pub fn warning(&self, cx: &Context<'_>) -> Option<String> {
+        self.round.as_ref().filter(|round| round.pace.is_falling_behind())?;
+        let dirtiest = self.cleanable_logs(cx).max_by_key(|it| it.partition.log.dirty_bytes())?;
+        Some(format!(
+            "Compaction falls behind on shard {}: {} MiB are not compacted, with the largest part \
+             in {}. Check log.cleaner.io.max.bytes.per.second and log.cleaner.dedupe.buffer.size, \
+             or spread the writes over more shards and disks.",
+            cx.world.shard.index(),
+            self.backlog(cx).bytes >> 20,
+            dirtiest.partition.log.dir().display(),
+        ))
+    }
+
+    /// The logs that were compacted at the last tick, except for the corrupt ones.
+    fn cleanable_logs<'a>(&self, cx: &'a Context<'_>) -> impl Iterator<Item = &'a Hosted> {
+        let log_keys = self.sizes.keys().filter(|&log_key| !self.uncleanable.contains(log_key));
+        log_keys.filter_map(|log_key| cx.logs.get(*log_key))
+    }
+
+    fn backlog(&self, cx: &Context<'_>) -> Backlog {
+        let bytes = self.cleanable_logs(cx).map(|it| it.partition.log.dirty_bytes()).sum();
+        Backlog { at_ms: cx.core.steady_ms(), bytes }
+    }
+
+    fn check_pace(&mut self, cx: &mut Context<'_>) {
+        let appended_bytes = self.measure_growth(cx);
+        let backlog = self.backlog(cx);
+        if let Some(round) = &mut self.round {
+            round.pace.tick(backlog, appended_bytes);
+        }
+        let warning = self.warning(cx);
+        let counters = &mut cx.counters.cleanup;
+        if let Some(warning) = warning.as_ref().filter(|_| !counters.is_falling_behind) {
+            tracing::warn!("{warning}");
+        }
+        counters.is_falling_behind = warning.is_some();
+        counters.dirty_bytes = backlog.bytes;
+    }
+
+    /// Returns the bytes that were appended to the compacted logs since the last call.
+    fn measure_growth(&mut self, cx: &Context<'_>) -> u64 {
         let size = |log_key| Some((log_key, cx.logs.get(log_key)?.partition.log.size_bytes()));
         let sizes =
             cx.logs.keys().filter(|&log_key| is_compacted(cx, log_key)).filter_map(size).collect();
         let before = std::mem::replace(&mut self.sizes, sizes);
         let grown = |(log_key, bytes): (&LogKey, &u64)| bytes.checked_sub(*before.get(log_key)?);
-        self.growth = self.sizes.iter().filter_map(grown).sum();
+        self.sizes.iter().filter_map(grown).sum()
     }
 
     /// When [`LogCleaner::resume`] has something to do.
@@ -109,7 +151,7 @@ impl LogCleaner {
         Some(if is_compacted(cx, round.log_key) { round.resumes_at } else { cx.core.now() })
     }
 
-    fn begin_round(&mut self, cx: &mut Context<'_>, may_retry: bool) {
+    fn begin_round(&mut self, cx: &mut Context<'_>, may_retry: bool, pace: Option<Pace>) {
         self.idle_since_ms = Some(cx.core.steady_ms());
         let now_ms = cx.core.wall_ms();
         let retried_ms =
@@ -155,7 +197,11 @@ impl LogCleaner {
         let paused = Some((Box::new(cleaner), None));
         let traffic = Traffic::default();
         let memory = cx.account.charge(Use::Background, 0);
-        self.round = Some(Round { log_key, began: now, traffic, paused, resumes_at: now, memory });
+        let backlog = self.backlog(cx);
+        let mut pace = pace.unwrap_or_else(|| Pace::new(backlog));
+        pace.begin_round(backlog);
+        self.round =
+            Some(Round { log_key, began: now, traffic, paused, resumes_at: now, memory, pace });
         self.resume(cx);
     }
 
@@ -178,9 +224,10 @@ impl LogCleaner {
         let now = cx.core.now();
         let is_cancelled = !is_compacted(cx, round.log_key);
         let is_due = is_cancelled || round.resumes_at <= now;
-        let Some((cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
+        let Some((mut cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
         round.resumes_at = now;
         round.memory.set(cleaner.map_bytes());
+        cleaner.set_urgent(round.pace.is_urgent());
         let dir = cx.logs.dir_of(round.log_key);
         let log_dir = cx.log_dir(round.log_key);
         let mut disk = log_dir.blocking();
@@ -208,6 +255,9 @@ impl LogCleaner {
             None if cleaner.is_segment_complete() => {
                 cx.spawn(dir, Queue::Ordered, move || step(cleaner, disk))
             }
+            None if round.pace.is_urgent() => {
+                cx.spawn(dir, Queue::Background, move || step(cleaner, disk))
+            }
             None => {
                 let bytes = settings(cx).limits.step_bytes.min(STEP_READ_BYTES_MAX) as u64;
                 cx.run_background(dir, bytes, move || step(cleaner, disk));
@@ -225,15 +275,16 @@ impl LogCleaner {
                     total.read += read;
                     total.written += written;
                 }
-                let time_at = |bytes_per_second: f64| {
-                    let seconds = (read + written) as f64 / bytes_per_second;
-                    Duration::from_secs_f64(seconds.min(PAUSE_MAX.as_secs_f64()))
+                round.pace.note_traffic(read + written);
+                let now = cx.core.now();
+                let pause = if round.pace.is_urgent() {
+                    Duration::ZERO
+                } else {
+                    cx.disk.dirs[dir].scheduler.cpu_pause(now, now - round.resumes_at)
                 };
-                let took = cx.core.now() - round.resumes_at;
-                let paced = took + cx.disk.dirs[dir].scheduler.cpu_pause(cx.core.now(), took);
-                let keeping_up = time_at((self.growth * TRAFFIC_PER_NEW_BYTE).max(1) as f64);
-                round.resumes_at +=
-                    paced.min(keeping_up).max(time_at(settings(cx).bytes_per_second));
+                let seconds = (read + written) as f64 / settings(cx).bytes_per_second;
+                let throttle = Duration::from_secs_f64(seconds.min(PAUSE_MAX.as_secs_f64()));
+                round.resumes_at = (round.resumes_at + throttle).max(now + pause);
                 round.paused = Some((cleaner, swap));
             }
             CleanerJob::NoRoom(cleaner) => {
@@ -245,6 +296,9 @@ impl LogCleaner {
                 if let Err(error) = finish_swap(cx, round.log_key, &swap, deleted) {
                     return self.end_round(cx, Err(error.into()));
                 }
+                if let Some(size) = self.sizes.get_mut(&round.log_key) {
+                    *size = size.saturating_sub(swap.removed_bytes());
+                }
                 round.paused = Some((cleaner, None));
             }
             CleanerJob::Ended(result) => return self.end_round(cx, result),
@@ -253,7 +307,8 @@ impl LogCleaner {
     }
 
     fn end_round(&mut self, cx: &mut Context<'_>, result: Result<Option<i64>, CleanError>) {
-        let Round { log_key, began, traffic, .. } = self.round.take().expect("a round ends once");
+        let Round { log_key, began, traffic, pace, .. } =
+            self.round.take().expect("a round ends once");
         cx.shared.cleaning_shards.fetch_sub(1, Relaxed);
         let hosted = cx.logs.get_mut(log_key).expect("it stays for its round");
         let log = &mut hosted.partition.log;
@@ -290,7 +345,7 @@ impl LogCleaner {
             }
         }
         cx.logs.touch(log_key);
-        self.begin_round(cx, may_retry);
+        self.begin_round(cx, may_retry, Some(pace));
     }
 }
 

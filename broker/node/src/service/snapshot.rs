@@ -85,6 +85,7 @@ pub fn snapshot(
         unrepaired: parts.replication.repairs.unrepaired(cx),
         coordinator_warning: parts.coordinators.memory_warning(cx),
         partitions_warning: partitions_warning(cx),
+        compaction_warning: parts.cleaner.warning(cx),
         outdated_leaders: outdated_leaders(cx),
         stalled_tiers,
         stalled_shares: parts.shares.partitions.stalled(),

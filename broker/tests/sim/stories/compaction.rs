@@ -1,7 +1,12 @@
-//! Compaction while a replica is away for longer than `delete.retention.ms`.
+//! Compaction under heavy writes, and while a replica is away for longer than
+//! `delete.retention.ms`.
 
+use std::time::Duration;
+
+use ringlog_console::health::findings;
 use ringlog_shard::sim;
 
+use super::health::{assert_logged, survey, tell_with_log};
 use super::records::{of_producer, record};
 use super::{Setup, Story, seconds, tell};
 
@@ -112,5 +117,46 @@ fn a_deleted_record_does_not_come_back_with_a_restored_replica() {
             story.wait_for_isr("table", &[1, 2, 3]).await;
             assert_eq!(stored(&story, 3), ["kept=old"]);
         }
+    });
+}
+
+/// With this disk and these steps, a cleaner that pauses reads much less than the producer writes.
+#[test]
+fn the_cleaner_keeps_up_with_a_producer_that_never_pauses() {
+    let settings = &["log.cleaner.backoff.ms=1000", "log.cleaner.io.buffer.size=4096"];
+    tell(Setup { brokers: 1, shards: 1, settings, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("table", 1, &[1], &TOPIC_SETTINGS).await;
+        story.broker(1).machine.set_speed(Duration::from_millis(5), Duration::from_micros(20));
+        let value = "v".repeat(3900);
+        for _ in 0..1000 {
+            story.produce_batch("table", &record(Some("key"), Some(&value))).await;
+            sim::sleep(Duration::from_millis(30)).await;
+        }
+        let left = story.consume("table", 0).await.len();
+        assert!(left < 200, "{left} of 1000 records are left");
+    });
+}
+
+#[test]
+fn a_cleaner_that_falls_behind_is_reported_until_it_has_caught_up() {
+    let settings = &["log.cleaner.io.max.bytes.per.second=150"];
+    let setup = Setup { brokers: 1, shards: 1, settings, ..Setup::DEFAULT };
+    tell_with_log(setup, async |story, log| {
+        story.create_topic("table", 1, &[1], &TOPIC_SETTINGS).await;
+        let value = "v".repeat(1000);
+        for _ in 0..32 {
+            story.produce_batch("table", &record(Some("key"), Some(&value))).await;
+            sim::sleep(seconds(5)).await;
+        }
+        let words = ["Compaction falls behind on shard 0", "table-0"];
+        assert_logged(&findings(&survey(&story, 1).await).warnings, &words);
+        assert_logged(&log.take(), &words);
+        assert_eq!(story.metric(1, "ringlog_cleaner_shards_falling_behind").await, 1);
+        assert!(story.metric(1, "ringlog_cleaner_dirty_bytes").await > 10_000);
+
+        sim::sleep(seconds(240)).await;
+        assert_eq!(findings(&survey(&story, 1).await).warnings, [""; 0]);
+        assert_eq!(story.metric(1, "ringlog_cleaner_shards_falling_behind").await, 0);
+        assert!(story.metric(1, "ringlog_cleaner_dirty_bytes").await < 2000);
     });
 }

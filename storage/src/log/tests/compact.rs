@@ -56,13 +56,17 @@ impl Bench {
     /// Runs a cleaning round if one is due, and returns the offset up to which the log is clean.
     fn clean(&mut self, limits: Limits) -> Result<Option<i64>, CleanError> {
         let Some(mut cleaner) = self.cleaner(limits) else { return Ok(None) };
+        self.finish_round(&mut cleaner).map(Some)
+    }
+
+    fn finish_round(&mut self, cleaner: &mut Cleaner) -> Result<i64, CleanError> {
         loop {
             match cleaner.step(&mut self.disk)? {
                 Progress::More => {}
                 Progress::Swap(swap) => self.swap(&swap),
                 Progress::Done(offset) => {
                     self.log().end_cleaning(Some(offset));
-                    return Ok(Some(offset));
+                    return Ok(offset);
                 }
             }
         }
@@ -157,6 +161,24 @@ fn a_batch_with_more_keys_than_the_map_is_cleaned_in_passes() {
     let passes: Vec<_> = std::iter::from_fn(|| bench.clean(two_keys).unwrap()).collect();
     assert_eq!(passes, [2, 4, 5]);
     assert_eq!(bench.offsets_left(), [2, 3, 4]);
+}
+
+#[test]
+fn batches_of_which_nothing_stays_are_read_only_once() {
+    let mut bench = Bench::new(compacted(EAGER));
+    for records in ["a=1", "b=1", "a=2"] {
+        bench.put_as(BatchOptions::default(), records);
+    }
+    bench.put_as(producer(9, 0, 0), "a=3");
+    for records in ["a=4", "a=5", "a=6"] {
+        bench.put_segment(records);
+    }
+    let batch_bytes = keyed(BatchOptions::default(), 0, "a=1").len();
+    let mut cleaner = bench.cleaner(Limits { step_bytes: batch_bytes, ..ROOMY }).unwrap();
+    bench.finish_round(&mut cleaner).unwrap();
+    assert_eq!(bench.offsets_left(), [1, 6]);
+    assert_eq!(bench.consumed().batches.len(), 3, "the producer's header stays too");
+    assert_eq!(cleaner.take_traffic().read, (7 + 3) * batch_bytes as u64);
 }
 
 #[test]

@@ -196,7 +196,7 @@ impl World {
             let limits = Limits {
                 map_bytes: self.random.pick(&[100, 400, 1 << 20]),
                 load_factor: 0.9,
-                step_bytes: self.random.pick(&[300, 2000, 1 << 20]),
+                step_bytes: self.random.pick(&[1, 300, 2000, 1 << 20]),
             };
             let plan = self.log.begin_cleaning(self.now_ms, self.log.end_offset());
             self.round = plan.map(|plan| (Cleaner::new(plan, limits, &[3; 16]), None));
