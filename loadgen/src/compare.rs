@@ -5,13 +5,13 @@
 
 use std::path::{Path, PathBuf};
 
-use self::plan::Configuration;
+use self::plan::{Broker, Configuration};
 use self::results::{Results, Round};
 use crate::error::Error;
 use crate::interrupt;
 use crate::measure::hdr_log::{self, Logged};
 use crate::options::{CpuList, Options, parse_cpus, parse_pair, parse_seconds};
-use crate::report::{grouped, time};
+use crate::report::{Report, grouped, time};
 
 mod caveats;
 mod hardware;
@@ -19,6 +19,7 @@ mod histograms;
 mod nodes;
 mod page;
 mod plan;
+mod prewarm;
 mod results;
 pub mod self_test;
 mod spread;
@@ -57,7 +58,8 @@ pub struct Arguments {
     /// How often each configuration runs. It takes 3 rounds to tell a difference from noise
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// Load each running broker for this long before a workload's first round. A JVM needs that
+    /// Load each running broker for at least this long before a workload's first round, and then
+    /// until it has stopped getting faster. A JVM needs that
     #[arg(long, default_value_t = 0.0, value_name = "TIME", value_parser = parse_seconds)]
     prewarm: f64,
     /// The CPUs of the nodes that are started [default: those that the load does not use]
@@ -73,6 +75,9 @@ pub struct Arguments {
     /// A new folder for the page and the logs [default: ringlog-compare-1, -2 and so on]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
+    /// Add the runs to the page that an earlier comparison has written to --output
+    #[arg(long, requires = "output", conflicts_with = "log")]
+    extend: bool,
     /// Run nothing, and compare files of --hdr-log. Files with the same label are rounds of one
     /// configuration. If they overlap in time, they are added up as the machines of one round
     #[arg(long, value_name = "LABEL=FILE", value_parser = parse_pair, num_args = 1..)]
@@ -98,16 +103,26 @@ pub fn run(arguments: &Arguments) -> Result<Summary, Error> {
     if let Some((key, _)) = arguments.vary.iter().find(|(_, values)| !values.contains(',')) {
         return Err(Error::Usage(format!("--vary {key}: give two or more values, or use --with")));
     }
-    let (results, configurations) = if arguments.log.is_empty() {
+    let (mut results, configurations) = if arguments.log.is_empty() {
         (Results::default(), plan::configurations(arguments)?)
     } else {
         (read_logs(&arguments.log)?, Vec::new())
     };
-    let folder = create_folder(arguments.output.as_deref())?;
-    Session { arguments, configurations: &configurations, folder, results, runs: 0 }.finish()
+    let folder = match &arguments.output {
+        Some(folder) if arguments.extend => {
+            results = Results::read(folder)?;
+            folder.clone()
+        }
+        chosen => create_folder(chosen.as_deref())?,
+    };
+    Session { arguments, configurations: &configurations, folder, results }.finish()
 }
 
-fn create_folder(chosen: Option<&Path>) -> Result<PathBuf, Error> {
+/// Creates the folder for a page: the `chosen` one, or one with the next free default name.
+///
+/// # Errors
+/// The folder is not empty, or cannot be created.
+pub fn create_folder(chosen: Option<&Path>) -> Result<PathBuf, Error> {
     let mut defaults =
         (1..u32::MAX).map(|number| PathBuf::from(format!("ringlog-compare-{number}")));
     let folder = chosen.map(Path::to_owned).or_else(|| defaults.find(|it| !it.exists()));
@@ -150,17 +165,19 @@ struct Session<'a> {
     configurations: &'a [Configuration],
     folder: PathBuf,
     results: Results,
-    runs: usize,
 }
 
 impl Session<'_> {
     /// Makes all runs, and writes the page.
     fn finish(&mut self) -> Result<Summary, Error> {
+        self.results.commands.push(page::command());
         for workload in &self.arguments.workloads {
             self.measure_workload(workload)?;
         }
         let path = self.write_page()?;
-        let text = format!("{}\nThe page is {}", page::text(&self.results), path.display());
+        let details = page::text(&self.results);
+        let overview = page::overview(&self.results).unwrap_or_default();
+        let text = format!("{details}\n{overview}The page is {}", path.display());
         Ok(Summary { text, has_failed: self.results.has_failures() })
     }
 
@@ -207,6 +224,12 @@ impl Session<'_> {
                     Err(_) if interrupt::was_asked() => {}
                     Err(error) => row.failure = Some(error.to_string()),
                 }
+                let rates: Vec<f64> = row.rounds.iter().map(Round::rate).collect();
+                let stays_up = matches!(configuration.broker, Broker::Running(_));
+                if stays_up && round == self.arguments.rounds && prewarm::kept_rising(&rates) {
+                    row.warnings
+                        .insert("The rate rose in each round. Try a longer --prewarm.".into());
+                }
                 if let Some(failure) = &row.failure {
                     say!("  failed: {failure}");
                 }
@@ -224,25 +247,34 @@ impl Session<'_> {
         mut options: Options,
         is_first: bool,
     ) -> Result<Round, Error> {
-        self.runs += 1;
-        let name = format!("{:03}-{}", self.runs, configuration.label);
+        self.results.runs += 1;
+        let name = format!("{:03}-{}", self.results.runs, configuration.label);
         let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
         let mut nodes = configuration.start(&self.arguments.data_dir, &mut options)?;
         if nodes.is_none() && is_first && self.arguments.prewarm > 0.0 {
-            let duration = Some(self.arguments.prewarm);
-            crate::run::run(&Options { duration, warmup: 0.0, ..options.clone() })?;
+            let row = self.results.row(
+                &configuration.workload,
+                options.producing.rate,
+                &configuration.label,
+            );
+            if !prewarm::until_level(&options, self.arguments.prewarm)? {
+                row.warnings.insert("The broker was still getting faster after --prewarm.".into());
+            }
         }
         // What the last run has left in the page cache must not be written during this one.
         for dir in &self.arguments.data_dir {
             let _ = std::fs::File::open(dir).map(rustix::fs::syncfs);
         }
-        let path = self.folder.join(format!("{name:.100}.hlog"));
+        let log = format!("{name:.100}.hlog");
+        let path = self.folder.join(&log);
         let report = crate::run::run(&Options { hdr_log: Some(path.clone()), ..options });
         let exit = nodes.as_mut().and_then(|nodes| nodes.check_running().err());
-        let work = report?.work;
+        let Report { work, are_consumers_behind, .. } = report?;
         let p99 = work.latency.map_or("unknown".into(), |latency| time(latency.p99_us));
-        say!("  {} msg/s, p99 {p99}", grouped(work.messages_per_second as u64));
+        let doubt = if are_consumers_behind { ", but the consumers fell behind" } else { "" };
+        say!("  {} msg/s, p99 {p99}{doubt}", grouped(work.messages_per_second as u64));
         let mut round = Round::merge(&[hdr_log::read(&path)?]);
+        round.log = Some(log);
         if let Some(nodes) = &nodes {
             nodes.complete(&mut round.settings);
         }

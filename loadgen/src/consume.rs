@@ -149,7 +149,9 @@ impl Consumer {
         }
         let ended_at = *self.producers_ended_at.get_or_insert_with(|| {
             for it in readers.iter_mut() {
-                it.end = Some(arrivals.of(it.partition).end);
+                let end = arrivals.of(it.partition).end;
+                it.end = Some(end);
+                cx.counts.lag += (end - it.position).max(0) as u64;
             }
             cx.now
         });

@@ -117,6 +117,9 @@ pub struct Counts {
     pub unanswered: u64,
     /// The acknowledged messages for which a group was not waited for, once for each group.
     pub unread: u64,
+    /// The offsets that the groups had yet to read when the producers ended, added up.
+    #[serde(skip)]
+    pub(crate) lag: u64,
     /// The seconds from the start until each group had reached the end of each partition once.
     #[serde(skip)]
     pub(crate) caught_up_after: f64,
@@ -157,6 +160,7 @@ impl Counts {
             unsent: self.unsent + other.unsent,
             unanswered: self.unanswered + other.unanswered,
             unread: self.unread + other.unread,
+            lag: self.lag + other.lag,
             caught_up_after: self.caught_up_after.max(other.caught_up_after),
             spun: self.spun + other.spun,
             offset_commits: self.offset_commits + other.offset_commits,
@@ -195,6 +199,8 @@ pub struct Report {
     pub fetch: Option<Work>,
     /// The time from when a message was due until a group had read it.
     pub end_to_end_latency: Option<Latency>,
+    /// How many messages a group was behind when the producers ended, on average.
+    pub consumer_lag: Option<u64>,
     /// The time that transactions took to commit.
     pub commit_latency: Option<Latency>,
     /// The part of the latencies in which the generator itself was late.
@@ -250,6 +256,9 @@ impl Report {
         lines.extend(self.commit_latency.map(|it| format!("{} commits: {it}", grouped(it.count))));
         lines.extend(self.fetch.iter().map(|it| format!("consume: {}", it.line("read"))));
         lines.extend(self.end_to_end_latency.map(|it| format!("end-to-end latency: {it}")));
+        lines.extend(
+            self.consumer_lag.map(|it| format!("lag at the end: {} messages", grouped(it))),
+        );
         lines.extend(self.caught_up_seconds.map(|it| format!("caught up after {it:.1} s")));
         if work.bytes > 0 {
             let cpu = |whose: &str, used: f64| {

@@ -73,6 +73,12 @@ fn the_exit_code_says_what_happened() {
         ("produce --keys zipf:0", 2, "--keys"),
         ("consume keyed", 2, "this workload writes"),
         ("compare --with broker=HERE --vary nodes=1,3", 2, "does not get --nodes=1"),
+        ("run production", 2, "this run needs TLS"),
+        ("compare production --with broker=HERE", 2, "this run needs TLS"),
+        ("compare production --nodes 2", 2, "3 replicas need as many nodes"),
+        // This broker accepts any replication factor, and does not obey it.
+        ("run production --tls=off --producers 1 --messages 16", 0, "factor was 1, not 3"),
+        ("compare --with broker=HERE --output . --extend", 1, "read ./results.json"),
         ("consume", 2, "give the --topic"),
         ("compare --with broker=HERE --vary topic=a,b", 2, "its own topics"),
         ("compare --with broker=HERE --vary acks=1,2", 2, "invalid value '2'"),
@@ -111,6 +117,20 @@ fn the_report_of_a_comparison_has_an_overview_and_an_image_but_no_folders() {
     let image = read("latency.svg");
     assert_has(&image, "■ &lt;b&gt;<");
     assert_eq!(image.matches("'>\n<rect").count(), 2, "each configuration has its bars");
+}
+
+#[test]
+fn a_second_comparison_extends_the_page_of_the_first() {
+    let site = Site::new();
+    let line = "compare --vary broker=a@HERE,b@HERE --with warmup=0 --with messages=64 \
+                --with producers=1 --rounds 1 --output out";
+    let first = output(site.start(&format!("{line} sticky")), 0);
+    let second = output(site.start(&format!("{line} single --extend")), 0);
+    let table_of_sticky = first.split("\n\n").next().unwrap();
+    assert_has(table_of_sticky, "| p99, ms");
+    assert_has(&second, table_of_sticky);
+    assert_has(&second, "| single at full load | × ");
+    assert!(site.1.path().join("out/004-b.hlog").exists());
 }
 
 #[test]

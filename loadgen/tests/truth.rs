@@ -98,6 +98,7 @@ fn slow_consumers_do_not_lower_the_producers_rate_and_fail_a_verification() {
     let report = crate::try_run(&Broker::start(1), line).unwrap();
     assert!(report.work.duration < report.counts.seconds && report.counts.unread > 0);
     assert!(report.are_consumers_behind);
+    assert!(report.consumer_lag >= Some(report.counts.unread));
     assert_eq!(report.end_to_end_latency.unwrap().count, 9);
     crate::assert_has(&report.counts.failure.unwrap(), "were not read in time");
 }

@@ -5,18 +5,27 @@
 // This lint keeps clocks and I/O out of the broker's state machines. A benchmark needs real ones.
 #![allow(clippy::disallowed_methods)]
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use clap::Parser;
+use ringlog_loadgen::compare::create_folder;
+use ringlog_loadgen::compare::tls::Tls;
 use ringlog_loadgen::options::parse_seconds;
+use ringlog_loadgen::{interrupt, workload};
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU};
 use ringlog_testkit::{Failure, TemporaryFolder, free_ports};
 
 /// The workloads of the README's table.
-const WORKLOADS: [&str; 8] = ["sticky", "keyed", "wide", "single", "lz4", "zstd", "bulk", "fanout"];
+const WORKLOADS: [&str; 10] =
+    ["production", "sticky", "keyed", "wide", "single", "lz4", "zstd", "bulk", "fanout", "replay"];
+
+/// The shortest warm-up of one Kafka node, in seconds. After 60 s, its rate still rises.
+const PREWARM_NODE: f64 = 120.0;
+/// The same for a cluster, whose JVMs all compile their code on the one core.
+const PREWARM_CLUSTER: f64 = 600.0;
 
 /// Kafka stays up to keep its compiled code. These settings keep it off the disk while Ringlog has
 /// its turn: it removes a deleted topic at once, and its idle controller writes nothing.
@@ -33,12 +42,17 @@ struct Arguments {
     /// Folder with prebuilt `ringlog` and `ringlog-loadgen` [default: build them]
     #[arg(long)]
     binaries: Option<PathBuf>,
-    /// How long Kafka runs each workload before it is measured
-    #[arg(long, default_value_t = 60.0, value_name = "TIME", value_parser = parse_seconds)]
-    prewarm: f64,
+    /// A new folder for the report [default: ringlog-compare-1, -2 and so on]
+    #[arg(long)]
+    output: Option<PathBuf>,
+    /// Kafka runs each workload for at least this long before it is measured, and then until it
+    /// has stopped getting faster [default: 2m, and 10m for a cluster]
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
+    prewarm: Option<f64>,
     /// Compare clusters of this many nodes, with a replica on each. The nodes share one core
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5))]
-    nodes: u8,
+    /// [default: the workload's replication factor, or 1]
+    #[arg(long, value_parser = clap::value_parser!(i16).range(1..=5))]
+    nodes: Option<i16>,
     /// The workloads
     #[arg(default_values = WORKLOADS)]
     workloads: Vec<String>,
@@ -47,28 +61,81 @@ struct Arguments {
     options: Vec<String>,
 }
 
-fn compare(arguments: Arguments) -> Result<ExitCode, Failure> {
-    let place = Place::find(arguments.work, arguments.binaries)?;
-    place.build(&["ringlog", "ringlog-loadgen"])?;
-    let jars = Kafka::fetch(&place)?;
+/// Workloads that follow each other and need the same cluster. Each part has its own Kafka, so
+/// that no idle cluster takes time from the core.
+struct Part<'a> {
+    nodes: i16,
+    has_tls: bool,
+    workloads: Vec<&'a str>,
+}
+
+fn parts(arguments: &Arguments) -> Result<Vec<Part<'_>>, Failure> {
+    let mut parts: Vec<Part<'_>> = Vec::new();
+    for name in &arguments.workloads {
+        let options = workload::resolve(&[], std::slice::from_ref(name))?;
+        let nodes = arguments.nodes.or(options.topics.replication_factor).unwrap_or(1);
+        let has_tls = options.tls == Some(true);
+        match parts.last_mut() {
+            Some(last) if last.nodes == nodes && last.has_tls == has_tls => {
+                last.workloads.push(name)
+            }
+            _ => parts.push(Part { nodes, has_tls, workloads: vec![name] }),
+        }
+    }
+    Ok(parts)
+}
+
+/// Adds a part to the report in `output`. Returns whether all runs have succeeded.
+fn measure(
+    arguments: &Arguments,
+    place: &Place,
+    part: &Part<'_>,
+    output: &Path,
+) -> Result<bool, Failure> {
     let folder = TemporaryFolder::new(place.work(), "perf")?;
-    // After Ctrl-C, this process waits for the page and then deletes Kafka's data.
-    ringlog_loadgen::interrupt::watch()?;
-    let ports: Vec<u16> = (0..arguments.nodes).map(|_| free_ports(2).port()).collect();
-    let kafka = jars.start_cluster(folder.path(), &ports, SERVER_CPU, &KAFKA_SETTINGS)?;
+    let tls = part.has_tls.then(|| Tls::create(folder.path())).transpose()?;
+    let mut settings = KAFKA_SETTINGS.to_vec();
+    settings.extend(tls.iter().flat_map(|tls| &tls.node_settings).map(String::as_str));
+    let ports: Vec<u16> = (0..part.nodes).map(|_| free_ports(2).port()).collect();
+    let kafka = Kafka::fetch(place)?.start_cluster(folder.path(), &ports, SERVER_CPU, &settings)?;
+
     let mut command = Command::new(place.binaries().join("ringlog-loadgen"));
-    command.arg("compare").args(arguments.workloads).arg("--data-dir").arg(folder.path());
+    command.arg("compare").args(&part.workloads).arg("--data-dir").arg(folder.path());
+    command.arg("--output").arg(output);
+    if output.read_dir()?.next().is_some() {
+        command.arg("--extend");
+    }
+    match &tls {
+        Some(tls) => command.env("RINGLOG_COMMAND_CONFIG", &tls.client_file),
+        None => command.env_remove("RINGLOG_COMMAND_CONFIG"),
+    };
     command.arg(format!("--vary=broker=Kafka@{},Ringlog@ringlog", kafka[0].address));
-    if let nodes @ 2.. = arguments.nodes {
+    if let Some(nodes) = arguments.nodes {
         command.args([format!("--nodes={nodes}"), format!("--with=replication-factor={nodes}")]);
     }
     command.args([format!("--broker-cpus={SERVER_CPU}"), format!("--load-cpus={LOAD_CPU}")]);
-    command.arg(format!("--prewarm={}", arguments.prewarm)).args(arguments.options);
-    Ok(if command.status()?.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let prewarm = if part.nodes == 1 { PREWARM_NODE } else { PREWARM_CLUSTER };
+    command.arg(format!("--prewarm={}", arguments.prewarm.unwrap_or(prewarm)));
+    Ok(command.args(&arguments.options).status()?.success())
+}
+
+fn compare(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    let parts = parts(arguments)?;
+    let place = Place::find(arguments.work.clone(), arguments.binaries.clone())?;
+    place.build(&["ringlog", "ringlog-loadgen"])?;
+    let output = create_folder(arguments.output.as_deref())?;
+    // After Ctrl-C, this process waits for the page and then deletes Kafka's data.
+    interrupt::watch()?;
+    for part in parts.iter().take_while(|_| !interrupt::was_asked()) {
+        if !measure(arguments, &place, part, &output)? {
+            return Ok(ExitCode::FAILURE);
+        }
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn main() -> ExitCode {
-    compare(Arguments::parse()).unwrap_or_else(|failure| {
+    compare(&Arguments::parse()).unwrap_or_else(|failure| {
         eprintln!("perf: {failure}");
         ExitCode::FAILURE
     })

@@ -127,7 +127,7 @@ impl Caveats {
 }
 
 /// The share of a row's rounds in which any load machine has reported something.
-fn share(row: &Row, has_it: fn(&Report) -> bool) -> f64 {
+pub fn share(row: &Row, has_it: fn(&Report) -> bool) -> f64 {
     let rounds = row.rounds.iter().filter(|round| round.reports.iter().any(has_it));
     rounds.count() as f64 / row.rounds.len().max(1) as f64
 }

@@ -8,19 +8,26 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::caveats::{Caveats, Kind};
+use super::caveats::{Caveats, Kind, share};
 use super::histograms::{self, COLOURS, STEPS_PER_DECADE, escape};
 use super::plan::broker_name;
-use super::results::{Case, Results, Round, Row, milliseconds, title};
-use super::spread::ROUNDS_MIN;
+use super::results::{self, Case, Results, Round, Row, milliseconds, title};
+use super::spread::{DIFFERENCE_MIN, ROUNDS_MIN};
 use crate::error::Error;
 use crate::report::grouped;
 
 /// The percentile curve ends at 99.999 %.
 const PERCENTILE_STEPS: u32 = 60;
 /// The settings that the tables show even if all configurations agree on them.
-const MAIN_SETTINGS: [&str; 6] =
-    ["version", "nodes", "replication-factor", "broker CPUs", "io-backend", "ringlog.durability"];
+const MAIN_SETTINGS: [&str; 7] = [
+    "version",
+    "nodes",
+    "replication-factor",
+    "TLS",
+    "broker CPUs",
+    "io-backend",
+    "ringlog.durability",
+];
 
 /// A column of the table.
 struct Figure {
@@ -68,7 +75,7 @@ const DISK_WRITES: Figure = Figure {
     of: |round| round.per_second(|report| report.usage.disk_writes),
 };
 
-const FIGURES: [Figure; 11] = [
+const FIGURES: [Figure; 12] = [
     RATE,
     VOLUME,
     latency("p50", Kind::Median, |round| round.percentile(round.tag(), 0.5)),
@@ -76,6 +83,15 @@ const FIGURES: [Figure; 11] = [
     P999,
     latency("end-to-end p99", Kind::Consuming, |round| round.percentile("end-to-end", 0.99)),
     latency("end-to-end p99.9", Kind::Consuming, |round| round.percentile("end-to-end", 0.999)),
+    Figure {
+        name: "lag at the end",
+        unit: "messages",
+        kind: None,
+        of: |round| {
+            let lags = round.reports.iter().filter_map(|report| report.consumer_lag);
+            lags.max().map(|lag| lag as f64)
+        },
+    },
     Figure {
         name: "catching up",
         unit: "s",
@@ -200,9 +216,9 @@ pub fn heading(varied: &[(String, String)], results: &Results) -> String {
         "broker" => values.split(',').map(broker_name).collect::<Vec<_>>().join(" vs "),
         _ => format!("{key} {}", values.replace(',', " vs ")),
     };
-    let mut workloads: Vec<&str> = results.0.iter().map(|case| &*case.workload).collect();
+    let mut workloads: Vec<&str> = results.cases.iter().map(|case| &*case.workload).collect();
     workloads.dedup();
-    let load = match (&results.0[..], &workloads[..]) {
+    let load = match (&results.cases[..], &workloads[..]) {
         ([case], _) => title(&case.workload, case.rate),
         (cases, [workload]) => format!("{workload} at {} rates", cases.len()),
         _ => workloads.join(", "),
@@ -267,7 +283,7 @@ fn conclusions(results: &Results) -> Vec<String> {
 /// Each warning once, with the rows that it is about.
 fn warnings(results: &Results) -> Vec<String> {
     let all: BTreeSet<&String> = results.rows().flat_map(|(_, row)| &row.warnings).collect();
-    let name = |(case, row): (&Case, &Row)| match results.0.len() {
+    let name = |(case, row): (&Case, &Row)| match results.cases.len() {
         1 => row.label.clone(),
         _ => format!("{} in {}", row.label, title(&case.workload, case.rate)),
     };
@@ -289,9 +305,14 @@ fn origin(results: &Results) -> String {
         let version = &report.version;
         format!("ringlog-loadgen {version} ran on {cpus} CPUs ({cpu}) with Linux {kernel}. ")
     });
-    let words = without_folders(std::env::args_os().skip(1).map(|it| it.display().to_string()));
     let machines: String = machines.collect::<BTreeSet<_>>().into_iter().collect();
-    format!("{machines}The command was: ringlog-loadgen {}", words.join(" "))
+    format!("{machines}The command was: {}", results.commands.join(" && "))
+}
+
+/// The command line of this process, as the page shows it.
+pub fn command() -> String {
+    let words = without_folders(std::env::args_os().skip(1).map(|it| it.display().to_string()));
+    format!("ringlog-loadgen {}", words.join(" "))
 }
 
 /// Leaves out the options that name folders, which mean nothing on another machine.
@@ -308,8 +329,39 @@ fn without_folders(mut words: impl Iterator<Item = String>) -> Vec<String> {
     kept
 }
 
+/// The figures in which a case's first row is level with `row` or better. A difference within the
+/// rounds' spread counts as level.
+fn level_or_better(case: &Case, row: &Row) -> Vec<&'static str> {
+    let holds = |figure: &Figure| {
+        let Some((first, own)) = case.rows[0].spread(figure.of).zip(row.spread(figure.of)) else {
+            return false;
+        };
+        let lead = match figure.kind {
+            Some(Kind::Rate) => own.median() / first.median(),
+            _ => first.median() / own.median(),
+        };
+        lead <= 1.0 + DIFFERENCE_MIN || cell(case, row, figure).verdict == Verdict::Noise
+    };
+    let judged = FIGURES.iter().filter(|figure| figure.kind.is_some() && holds(figure));
+    judged.map(|figure| figure.name).chain(holds(&DISK_WRITES).then_some("disk writes")).collect()
+}
+
+/// The ratio of a row's rate to the first row's, with the reasons not to take it at face value.
+fn qualified_ratio(case: &Case, row: &Row) -> String {
+    let mut parts = vec![cell(case, row, &RATE).ratio];
+    for side in [&case.rows[0], row] {
+        if share(side, |it| it.are_consumers_behind) > 0.0 {
+            parts.push(format!("the consumers of {} fell behind", side.label));
+        }
+        if share(side, |it| it.is_generator_saturated) > 0.5 {
+            parts.push(format!("the generator may have limited {}", side.label));
+        }
+    }
+    parts.join("; ")
+}
+
 /// One table with a line for each case, if there are exactly two configurations and none failed.
-fn overview(results: &Results) -> Option<String> {
+pub fn overview(results: &Results) -> Option<String> {
     let [first_label, second_label] = results.labels()[..] else { return None };
     if results.has_failures() {
         return None;
@@ -317,17 +369,19 @@ fn overview(results: &Results) -> Option<String> {
     let figures = [VOLUME, P99, P999, BROKER_CPU, DISK_WRITES];
     let mut table = comfy_table::Table::new();
     table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
-    let headings = figures.iter().map(Figure::heading);
+    let headings =
+        figures.iter().map(Figure::heading).chain([format!("{first_label} is level or better in")]);
     table.set_header(["workload".into(), "rate".into()].into_iter().chain(headings));
-    for case in &results.0 {
+    for case in &results.cases {
         let [first, second] = &case.rows[..] else { continue };
         if first.label != first_label {
             return None;
         }
-        let mut line = vec![title(&case.workload, case.rate), cell(case, second, &RATE).ratio];
+        let mut line = vec![title(&case.workload, case.rate), qualified_ratio(case, second)];
         for figure in &figures {
             line.push([first, second].map(|row| cell(case, row, figure).median).join(" → "));
         }
+        line.push(level_or_better(case, second).join(", "));
         table.add_row(line);
     }
     Some(format!("Each arrow leads from {first_label} to {second_label}.\n\n{table}\n\n"))
@@ -337,7 +391,7 @@ fn overview(results: &Results) -> Option<String> {
 /// column for each configuration, because that fits into a terminal.
 pub fn text(results: &Results) -> String {
     let mut text = String::new();
-    for case in &results.0 {
+    for case in &results.cases {
         let mut table = comfy_table::Table::new();
         table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
         let labels = case.rows.iter().map(|row| row.label.clone());
@@ -358,7 +412,7 @@ pub fn text(results: &Results) -> String {
     }
     text += "\nEach figure is the median of the rounds, with their range. Volume is after \
              compression.\n";
-    if results.0.iter().any(|case| case.rate == 0) {
+    if results.cases.iter().any(|case| case.rate == 0) {
         text += "At full load, each latency belongs to a different rate.\n";
     }
     text += "\n";
@@ -392,7 +446,7 @@ fn row_data(case: &Case, row: &Row, figures: &[&Figure]) -> Value {
     })
 }
 
-/// Writes `latency.svg`, `README.md` and `index.html` into `folder`, and returns the last path.
+/// Writes the page and the files beside it into `folder`, and returns the path of the page.
 pub fn write(heading: &str, results: &Results, folder: &Path) -> Result<PathBuf, Error> {
     let figures = figures(results);
     let case_data = |case: &Case| {
@@ -410,7 +464,7 @@ pub fn write(heading: &str, results: &Results, folder: &Path) -> Result<PathBuf,
         "labels": results.labels(),
         "colours": COLOURS,
         "columns": figures.iter().map(|figure| [figure.name, figure.unit]).collect::<Vec<_>>(),
-        "cases": results.0.iter().map(case_data).collect::<Vec<_>>(),
+        "cases": results.cases.iter().map(case_data).collect::<Vec<_>>(),
         "conclusions": conclusions(results),
         "warnings": warnings(results),
         "origin": origin(results),
@@ -442,6 +496,7 @@ pub fn write(heading: &str, results: &Results, folder: &Path) -> Result<PathBuf,
         text(results),
         origin(results),
     );
+    write(results::FILE, json!(results).to_string())?;
     write("latency.svg", histograms::svg(results))?;
     write("README.md", readme)?;
     write("index.html", page)
@@ -481,7 +536,7 @@ mod tests {
             results.row("w", rate, "a").add(Round::merge(&[log(1.0)]));
             results.row("w", rate, "b").add(Round::merge(&[changed]));
         }
-        let text = conclusions(&results).concat();
+        let text = conclusions(&results).concat() + &overview(&results).unwrap();
         assert!(text.contains(expected), "{expected:?} is missing in: {text}");
     }
 
@@ -489,6 +544,13 @@ mod tests {
     fn the_same_cpu_time_for_the_same_messages_is_no_difference() {
         check(1.0, |it| it.work.bytes /= 3, "b shows no difference");
         check(1.0, |it| it.usage.broker_cpu_seconds = Some(2.0), "worse in broker CPU (× 2.00).");
+    }
+
+    #[test]
+    fn the_overview_shows_what_speaks_against_the_second_side() {
+        check(1.0, |_| {}, "| rate, p50, p99, p99.9, broker CPU |");
+        check(2.0, |it| it.usage.broker_cpu_seconds = Some(3.0), "| broker CPU  ");
+        check(2.0, |it| it.are_consumers_behind = true, "× 2.00; the consumers of b fell behind");
     }
 
     #[test]

@@ -2,33 +2,43 @@
 //! configuration, and each row has its *rounds*.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
 
 use super::spread::Spread;
-use crate::measure::hdr_log::Logged;
+use crate::error::Error;
+use crate::measure::hdr_log::{self, Logged};
 use crate::measure::meter::histogram;
 use crate::measure::settings::Settings;
 use crate::report::{Report, grouped};
 
+/// The file beside the page from which `--extend` reads the results.
+pub const FILE: &str = "results.json";
+
 /// One second of a round.
-#[derive(Clone, Copy, serde::Serialize)]
+#[derive(Clone, Copy, Deserialize, Serialize)]
 pub struct Point {
     pub messages: u64,
     pub p99_ms: f64,
 }
 
 /// One run of one configuration, on all load machines together.
-#[derive(Default)]
+#[derive(Default, Deserialize, Serialize)]
 pub struct Round {
     /// The report of each load machine. There is at least one.
+    #[serde(skip)]
     pub reports: Vec<Report>,
     /// What the run really had.
     pub settings: Settings,
     /// The mean number of messages that waited for an answer.
     pub in_flight: f64,
     /// All samples of each kind of latency, by its tag.
+    #[serde(skip)]
     pub latencies: BTreeMap<String, Histogram<u64>>,
+    /// The file beside the page that has the report and the samples, unless they came from `--log`.
+    pub log: Option<String>,
     /// The complete seconds of the producers, or of the consumers if there are no producers.
     pub timeline: Vec<Point>,
     pub failure: Option<String>,
@@ -99,7 +109,7 @@ pub fn milliseconds(latencies: &Histogram<u64>, quantile: f64) -> f64 {
 }
 
 /// The rounds of one configuration in one case.
-#[derive(Default)]
+#[derive(Default, Deserialize, Serialize)]
 pub struct Row {
     pub label: String,
     pub rounds: Vec<Round>,
@@ -154,6 +164,7 @@ impl Row {
 }
 
 /// One workload at one rate. The other rows are compared with the first.
+#[derive(Deserialize, Serialize)]
 pub struct Case {
     pub workload: String,
     /// The messages per second, or 0 for full load.
@@ -170,21 +181,46 @@ pub fn title(workload: &str, rate: u64) -> String {
 }
 
 /// All cases, in the order in which they were measured.
-#[derive(Default)]
-pub struct Results(pub Vec<Case>);
+#[derive(Default, Deserialize, Serialize)]
+pub struct Results {
+    pub cases: Vec<Case>,
+    /// The commands that have added results.
+    pub commands: Vec<String>,
+    /// How many runs were begun, including those that failed.
+    pub runs: usize,
+}
 
 impl Results {
+    /// Reads what an earlier comparison has left in `folder`.
+    pub fn read(folder: &Path) -> Result<Results, Error> {
+        let path = folder.join(FILE);
+        let parsed = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        let mut results: Results =
+            parsed.map_err(|error| Error::io(format!("read {}", path.display()), error))?;
+        let rows = results.cases.iter_mut().flat_map(|case| &mut case.rows);
+        for round in rows.flat_map(|row| &mut row.rounds) {
+            let Some(log) = &round.log else {
+                return Err(Error::Usage("--extend cannot add to a page of --log".into()));
+            };
+            let logged = Round::merge(&[hdr_log::read(&folder.join(log))?]);
+            round.reports = logged.reports;
+            round.latencies = logged.latencies;
+        }
+        Ok(results)
+    }
+
     /// Finds or adds a row.
     pub fn row(&mut self, workload: &str, rate: u64, label: &str) -> &mut Row {
         let new = Case { workload: workload.into(), rate, rows: Vec::new() };
-        let case = find_or_push(&mut self.0, |it| it.workload == workload && it.rate == rate, new);
+        let case =
+            find_or_push(&mut self.cases, |it| it.workload == workload && it.rate == rate, new);
         let new = Row { label: label.into(), ..Row::default() };
         find_or_push(&mut case.rows, |row| row.label == label, new)
     }
 
     /// All rows with their cases.
     pub fn rows(&self) -> impl Iterator<Item = (&Case, &Row)> {
-        self.0.iter().flat_map(|case| case.rows.iter().map(move |row| (case, row)))
+        self.cases.iter().flat_map(|case| case.rows.iter().map(move |row| (case, row)))
     }
 
     /// The label of each configuration, in the order of their first runs.

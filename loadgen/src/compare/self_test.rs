@@ -91,10 +91,10 @@ pub fn run(own: Arguments) -> Result<Summary, Error> {
     say!("measuring the disks and the cores without a broker");
     let (mut text, disks) = measure_hardware(&arguments.data_dir, &broker_cpus, span)?;
     let results = Results::default();
-    let mut session = Session { arguments: &arguments, configurations, folder, results, runs: 0 };
+    let mut session = Session { arguments: &arguments, configurations, folder, results };
     let summary = session.finish()?;
     let capacity = Capacity { disks, load_cpus: load_cpus.len() };
-    text.extend(session.results.0.iter().map(|case| curve(case, &shards, &capacity)));
+    text.extend(session.results.cases.iter().map(|case| curve(case, &shards, &capacity)));
     let path = session.folder.join("scaling.md");
     let written = std::fs::write(&path, format!("# Self-test\n\n{text}"));
     written.map_err(|error| Error::io(format!("write {}", path.display()), error))?;

@@ -3,7 +3,7 @@
 /// The values of Student's t that chance exceeds once in 100 cases, for 3, 4, 5, 6 and 7 rounds.
 const T_LIMITS: [f64; 5] = [4.60, 3.71, 3.36, 3.17, 3.05];
 /// A smaller relative difference is never reported, however steady the rounds are.
-const DIFFERENCE_MIN: f64 = 0.03;
+pub const DIFFERENCE_MIN: f64 = 0.03;
 /// If the ranges are further apart than this factor, more rounds are worth their time.
 const GAP_MIN: f64 = 1.25;
 /// Fewer rounds say too little about their spread.

@@ -11,6 +11,8 @@ use crate::worker::Shared;
 
 /// A rate counts as missed if more than this fraction of the messages was overdue at the end.
 const OVERDUE_MAX: f64 = 0.05;
+/// Consumers count as behind if they lack this fraction of the messages when the producers end.
+const LAG_MAX: f64 = 0.03;
 /// The generator may be the limit from this fraction of its CPUs' time on.
 const OWN_CPU_MAX: f64 = 0.9;
 /// At a fixed rate, the generator's own delay matters from this fraction of the p99 on.
@@ -48,9 +50,6 @@ impl Report {
         let is_rate_missed = rate > 0 && (is_late || counts.unsent > 0);
         let worked = usage.own_cpu_seconds - counts.spun as f64 / SECOND as f64;
         let is_busy = seconds > 1.0 && worked > OWN_CPU_MAX * seconds * options.workers() as f64;
-        // The last messages may wait for a whole fetch, and so may the fetch after them.
-        let last_fetches = 2.0 * f64::from(options.consuming.max_wait_ms) / 1e3;
-        let has_read_late = counts.seconds - last_fetches > (1.0 + OVERDUE_MAX) * seconds;
         let mut report = Report {
             workload: workload_name(options),
             setup: setup(shared),
@@ -62,12 +61,16 @@ impl Report {
             has_producers: options.has_producers(),
             fetch: shared.arrivals.as_ref().map(|_| Work::of(&measured.fetch, counts.seconds)),
             end_to_end_latency: Latency::of(&measured.end_to_end.latencies),
+            consumer_lag: shared
+                .arrivals
+                .as_ref()
+                .map(|_| counts.lag / options.consuming.groups as u64),
             commit_latency: Latency::of(&measured.commit.latencies),
             own_delay: Latency::of(&measured.own_delay.latencies),
             caught_up_seconds: has_caught_up.then_some(counts.caught_up_after),
             is_rate_missed,
             is_generator_saturated: is_busy && (rate == 0 || is_rate_missed),
-            are_consumers_behind: shared.arrivals.is_some() && (has_read_late || counts.unread > 0),
+            are_consumers_behind: false,
             counts,
             usage,
             stopped: crate::interrupt::was_asked(),
@@ -75,6 +78,8 @@ impl Report {
             host: Host::here(),
             version: machine::VERSION.into(),
         };
+        report.are_consumers_behind =
+            report.has_slow_consumers(f64::from(options.consuming.max_wait_ms) / 1e3);
         report.warnings = report.doubts(options);
         let expected = options.messages.filter(|_| !options.has_producers()).unwrap_or(0);
         let unchecked = report.counts.unread + expected.saturating_sub(messages_total);
@@ -83,6 +88,18 @@ impl Report {
             report.counts.failure.get_or_insert(failure);
         }
         report
+    }
+
+    /// Whether the consumers were slower than the producers. A broker may hold each fetch back for
+    /// `wait_seconds`.
+    fn has_slow_consumers(&self, wait_seconds: f64) -> bool {
+        let Report { work, counts, .. } = self;
+        let Some(lag) = self.consumer_lag else { return false };
+        // Without producers, even a large lag is gone quickly, so the time alone would hide it.
+        let lag_max = work.messages_per_second * wait_seconds.max(LAG_MAX * work.duration);
+        // The last messages may wait for a whole fetch, and so may the fetch after them.
+        let seconds_max = (1.0 + OVERDUE_MAX) * work.duration + 2.0 * wait_seconds;
+        lag as f64 > lag_max || counts.seconds > seconds_max || counts.unread > 0
     }
 
     /// Whether the generator's own delay is a large part of the p99.
@@ -156,4 +173,22 @@ fn setup(Shared { options, cluster, .. }: &Shared<'_>) -> String {
         .filter(|it| it.0 > 0)
         .map(|it| ringlog_client::counted(it.0, it.1, &format!("{}s", it.1)));
     parts.chain(options.has_tls().then(|| "clients with TLS".into())).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consumers_that_catch_up_only_after_the_producers_have_ended_were_behind() {
+        let is_behind = |lag, seconds| {
+            let work = Work { duration: 40.0, messages_per_second: 1000.0, ..Work::default() };
+            let counts = Counts { seconds, ..Counts::default() };
+            Report { work, counts, consumer_lag: Some(lag), ..Report::default() }
+                .has_slow_consumers(0.5)
+        };
+        assert!(!is_behind(400, 40.5));
+        assert!(is_behind(4000, 40.5));
+        assert!(is_behind(400, 45.0));
+    }
 }

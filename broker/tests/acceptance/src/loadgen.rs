@@ -102,6 +102,10 @@ fn compare(place: &Place) -> Result<(), Failure> {
             process::everything_of(loadgen(place, &line).current_dir(folder.path()))?;
         require(was_good == is_good && text.contains(expected), format!("{line}:\n{text}"))?;
     }
+    let line = "compare production --rounds 1 --rate 1k --duration 1s --vary tls=off,on \
+                --with verify=true --output page/production";
+    let text = process::output_of(loadgen(place, line).current_dir(folder.path()))?;
+    require(text.contains("The runs differed in TLS (false → true)."), text)?;
     let page = std::fs::read_to_string(folder.path().join("page/index.html"))?;
     require(page.contains("3 brokers, 1 topic, 4 partitions, 3 replicas"), "it ran on one node")?;
     require(folder.path().read_dir()?.count() == 1, "compare has left files behind")
