@@ -7,12 +7,12 @@
 //! Invariants: each acknowledged message becomes one sample for each group. Memory is bounded: if a
 //! group is very far behind, the oldest messages are given up with the time that they have waited.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
 use super::meter::{DueTimes, Meter, Nanos};
 
-/// The most batches of all partitions that wait for a group. They take about 400 MB.
+/// The most batches of all partitions that wait for a group. They take less than 400 MB.
 const BATCHES_MAX: usize = 1 << 21;
 /// The most reads that are remembered, of all partitions. Only those made while a batch was in
 /// flight are needed.
@@ -25,6 +25,8 @@ pub struct Arrivals(Vec<Mutex<Partition>>);
 
 /// An acknowledged batch.
 struct Batch {
+    /// The offset that follows the batch.
+    end: i64,
     due: DueTimes,
     bytes: u64,
     groups_missing: usize,
@@ -39,8 +41,8 @@ struct Read {
 
 /// The state of one partition.
 pub struct Partition {
-    /// The batches that some group has not read, by the offset that follows each.
-    unread: BTreeMap<i64, Batch>,
+    /// The batches that some group has not read, in the order of their offsets.
+    unread: VecDeque<Batch>,
     /// The latest reads of each group.
     reads: Vec<VecDeque<Read>>,
     /// The offset that follows the last acknowledged message.
@@ -54,7 +56,7 @@ impl Arrivals {
     /// Creates the state for partitions that are each read by `groups` groups.
     pub fn new(partitions: usize, groups: usize) -> Arrivals {
         let partition = |_| Partition {
-            unread: BTreeMap::new(),
+            unread: VecDeque::new(),
             reads: vec![VecDeque::new(); groups],
             end: 0,
             given_up: 0,
@@ -101,7 +103,10 @@ impl Partition {
             }
         }
         if groups_missing > 0 {
-            self.unread.insert(end, Batch { due, bytes, groups_missing });
+            // Only batches that were in flight together can be out of order.
+            let earlier = self.unread.iter().rposition(|batch| batch.end <= end);
+            let position = earlier.map_or(0, |earlier| earlier + 1);
+            self.unread.insert(position, Batch { end, due, bytes, groups_missing });
             self.keep_at_most(self.batches_max, now, meter);
         }
     }
@@ -110,12 +115,14 @@ impl Partition {
     pub fn read(&mut self, now: Nanos, group: usize, end: i64, meter: &mut Meter) {
         let reads = &mut self.reads[group];
         let before = reads.back().map_or(0, |last| last.end);
-        let complete = self.unread.extract_if(before + 1..=end, |_, batch| {
+        let first = self.unread.partition_point(|batch| batch.end <= before);
+        for batch in self.unread.range_mut(first..).take_while(|batch| batch.end <= end) {
             meter.arrived(now, &batch.due, batch.bytes);
             batch.groups_missing -= 1;
-            batch.groups_missing == 0
-        });
-        complete.for_each(drop);
+        }
+        while self.unread.front().is_some_and(|batch| batch.groups_missing == 0) {
+            self.unread.pop_front();
+        }
         if reads.len() == self.reads_max {
             reads.pop_front();
         }
@@ -124,7 +131,7 @@ impl Partition {
 
     fn keep_at_most(&mut self, batches: usize, now: Nanos, meter: &mut Meter) {
         while self.unread.len() > batches
-            && let Some((_, batch)) = self.unread.pop_first()
+            && let Some(batch) = self.unread.pop_front()
         {
             for _ in 0..batch.groups_missing {
                 meter.waited(now, &batch.due);
@@ -154,6 +161,20 @@ mod tests {
         let samples = meter.latencies.iter_recorded();
         let samples = samples.map(|it| (it.value_iterated_to() / MS, it.count_at_value()));
         assert_eq!(samples.collect::<Vec<_>>(), [(4, 10), (8, 10), (20, 10)]);
+    }
+
+    #[test]
+    fn acknowledgements_may_come_in_any_order() {
+        let arrivals = Arrivals::new(1, 2);
+        let meter = &mut Meter::default();
+        for offset in [2, 0, 3, 1] {
+            arrivals.of(0).acknowledged(MS, offset, DueTimes::at(0, 1), 1, meter);
+        }
+        for (group, end, arrived) in [(0, 2, 2), (1, 1, 3), (0, 4, 5), (1, 4, 8)] {
+            arrivals.of(0).read(MS, group, end, meter);
+            assert_eq!(meter.messages, arrived);
+        }
+        assert!(arrivals.of(0).unread.is_empty());
     }
 
     #[test]
