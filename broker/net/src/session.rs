@@ -132,6 +132,8 @@ impl Encoded {
 pub struct OutputSeen {
     held: usize,
     sent: u64,
+    /// The shard's clock at the last tick that found new output or progress, milliseconds.
+    moved_ms: Option<i64>,
     /// For how many ticks the client has read none of its output.
     pub stuck_ticks: u32,
 }
@@ -220,14 +222,22 @@ impl<S: Deref<Target = [u8]>> Session<S> {
 
     /// Whether the client has stopped reading. Call it once a tick, with the bytes of output that
     /// are `held`, and with a number that changes when some are `sent`.
-    pub fn is_stuck(&mut self, held: usize, sent: u64) -> bool {
+    pub fn is_stuck(&mut self, now_ms: i64, held: usize, sent: u64) -> bool {
         let seen = self.output_seen;
         // Growing output does not count as progress. Otherwise a client that reads nothing could
         // keep its memory by sending requests.
         let has_read_nothing = seen.held > 0 && held >= seen.held && sent == seen.sent;
         let stuck_ticks = if has_read_nothing { seen.stuck_ticks + 1 } else { 0 };
-        self.output_seen = OutputSeen { held, sent, stuck_ticks };
+        let has_moved = sent != seen.sent || (seen.held == 0 && held > 0);
+        let moved_ms = if has_moved { Some(now_ms) } else { seen.moved_ms };
+        self.output_seen = OutputSeen { held, sent, moved_ms, stuck_ticks };
         stuck_ticks >= STUCK_TICKS
+    }
+
+    /// For how long no bytes have arrived or left, in milliseconds. Call it after
+    /// [`Session::is_stuck`], which looks at the output.
+    pub fn silent_ms(&self, now_ms: i64) -> i64 {
+        now_ms - self.output_seen.moved_ms.map_or(self.active_ms, |it| it.max(self.active_ms))
     }
 
     /// The client that the connection belongs to.
@@ -420,10 +430,10 @@ mod tests {
     #[test]
     fn a_client_is_stuck_until_it_reads_even_if_it_keeps_asking() {
         let mut s = session();
-        assert!(!(0..10).any(|_| s.is_stuck(0, 0)), "it has nothing to read");
-        let first_stuck = (0..10).position(|tick| s.is_stuck(1000 + 50 * tick, 0));
+        assert!(!(0..10).any(|_| s.is_stuck(0, 0, 0)), "it has nothing to read");
+        let first_stuck = (0..10).position(|tick| s.is_stuck(0, 1000 + 50 * tick, 0));
         assert_eq!(first_stuck, Some(STUCK_TICKS as usize));
-        assert!(!s.is_stuck(2000, 1));
+        assert!(!s.is_stuck(0, 2000, 1));
     }
 
     #[test]

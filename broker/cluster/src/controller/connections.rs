@@ -114,7 +114,8 @@ impl ConnectionGroup {
         let why = "the client sends its request too slowly while others wait";
         let mut overdue = Vec::from_iter(slow.into_iter().map(|conn| (conn, why)));
         for (conn, session) in &mut self.sessions {
-            if session.is_stuck(core.queued_bytes(*conn), core.output_progress(*conn)) && is_short {
+            let held = core.queued_bytes(*conn);
+            if session.is_stuck(core.steady_ms(), held, core.output_progress(*conn)) && is_short {
                 overdue.push((*conn, "the client does not read its responses, and memory is low"));
             }
         }

@@ -382,7 +382,7 @@ impl Inbound {
             self.refuse_over_limit(core, conn);
         }
         for (conn, session) in self.nodes.sessions.iter().chain(&self.clients.sessions) {
-            let is_idle = self.idle_ms >= 0 && now_ms - session.active_ms > self.idle_ms;
+            let is_idle = self.idle_ms >= 0 && session.silent_ms(now_ms) > self.idle_ms;
             if is_idle && !self.busy.contains(conn) && !self.trusted.contains(conn) {
                 core.abort(*conn);
             }

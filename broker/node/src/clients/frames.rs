@@ -474,15 +474,16 @@ impl Clients {
         self.logins.frame_bytes_max(conn).unwrap_or(of_requests)
     }
 
-    /// Closes connections that have been silent for `connections.max.idle.ms`.
+    /// Closes connections that have been silent in both directions for `connections.max.idle.ms`.
     pub fn close_idle_connections(&mut self, cx: &mut Context<'_>) {
         let idle_ms = cx.shared.config.defaults.connections_max_idle_ms;
         if idle_ms < 0 {
             return;
         }
-        let before = cx.core.steady_ms() - idle_ms;
-        let is_idle =
-            |session: &Session<Slice>| session.active_ms < before && session.inflight() == 0;
+        let now_ms = cx.core.steady_ms();
+        let is_idle = |session: &Session<Slice>| {
+            session.silent_ms(now_ms) > idle_ms && session.inflight() == 0
+        };
         let idle: Vec<ConnId> =
             self.sessions.iter().filter(|(_, s)| is_idle(s)).map(|(conn, _)| *conn).collect();
         cx.counters.connections_closed.idle += idle.len() as u64;

@@ -227,8 +227,8 @@ impl Clients {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.pacing.tick();
         self.close_overdue_logins(cx);
-        self.close_idle_connections(cx);
         self.review_output(cx);
+        self.close_idle_connections(cx);
         self.close_slow_writers(cx);
         if cx.world.shard == ShardId::FIRST {
             cx.shared.buckets().sweep(cx.core.steady_ms());

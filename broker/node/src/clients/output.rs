@@ -109,7 +109,8 @@ impl Clients {
             // A few small replies behind a slow write hold too little memory to matter.
             let ready = Some(session.ready_bytes()).filter(|bytes| *bytes > OUTPUT_SMALL);
             let held = cx.core.queued_bytes(conn) + cx.core.lent_bytes(conn) + ready.unwrap_or(0);
-            if session.is_stuck(held, cx.core.output_progress(conn)) && others_wait {
+            let sent = cx.core.output_progress(conn);
+            if session.is_stuck(cx.core.steady_ms(), held, sent) && others_wait {
                 stuck.push(conn);
             }
         }
