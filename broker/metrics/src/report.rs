@@ -259,8 +259,12 @@ fn logins(text: &mut Text, status: &ProcessStatus) {
         help,
         status.logins.renewals_failed,
     );
-    let help = "Connections closed because their session ended without a re-authentication.";
-    text.counter("ringlog_sessions_lapsed_total", help, status.logins.lapsed);
+    let help = "Connections closed because their SASL session ended without a re-authentication.";
+    text.counter(
+        "kafka_server_socketservermetrics_expired_connections_killed_total",
+        help,
+        status.logins.lapsed,
+    );
     let help = "Key sets for OAUTHBEARER whose last fetch has failed.";
     text.gauge("ringlog_signing_key_sets_failing", help, status.key_problems.len());
 }
@@ -469,7 +473,7 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
             |figures| figures.connections_closed.all,
         ),
         (
-            "kafka_server_socketservermetrics_expired_connections_killed_total",
+            "ringlog_connections_idle_closed_total",
             Kind::Counter,
             "Connections closed after being idle for connections.max.idle.ms.",
             |figures| figures.connections_closed.idle,
