@@ -166,17 +166,20 @@ pub enum Refused {
     Stopping,
     /// The client broke the protocol or a limit.
     Protocol,
+    /// A produce with acks = 0 has failed, which only a close can tell its client.
+    UnackedFailed,
 }
 
 impl Refused {
     /// All reasons, in the order of the counter array.
-    pub const ALL: [Refused; 6] = [
+    pub const ALL: [Refused; 7] = [
         Refused::Connections,
         Refused::Address,
         Refused::Rate,
         Refused::AddressRate,
         Refused::Stopping,
         Refused::Protocol,
+        Refused::UnackedFailed,
     ];
 
     /// The value of the metric label.
@@ -188,6 +191,7 @@ impl Refused {
             Refused::AddressRate => Quota::Connections.name(),
             Refused::Stopping => "stopping",
             Refused::Protocol => "protocol",
+            Refused::UnackedFailed => "acks_0_failed",
         }
     }
 }

@@ -390,7 +390,7 @@ impl Clients {
         while let Some((conn, what)) = cx.outbox.to_clients.pop_front() {
             match what {
                 ToClient::Reply(sequence, reply) => self.reply(cx, conn, sequence, reply),
-                ToClient::Close(why) => self.abort_connection(cx, conn, &why),
+                ToClient::Close(reason, why) => self.abort_for(cx, conn, reason, &why),
             }
         }
     }
@@ -446,12 +446,16 @@ impl Clients {
 
     /// Closes a connection whose client broke the protocol, with one line that says how.
     pub fn abort_connection(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) {
+        self.abort_for(cx, conn, Refused::Protocol, why);
+    }
+
+    fn abort_for(&mut self, cx: &mut Context<'_>, conn: ConnId, reason: Refused, why: &str) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         if session.closing {
             return;
         }
         session.closing = true;
-        cx.counters.refused(Refused::Protocol);
+        cx.counters.refused(reason);
         if cx.log_limiter.allow() {
             tracing::warn!(peer = %session.peer, why, "connection refused");
         }

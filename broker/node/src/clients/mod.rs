@@ -171,7 +171,7 @@ impl Clients {
             Refused::Address => (Lack::AddressConnections, Fault::Client),
             Refused::Rate => (Lack::ConnectionRate, Fault::Broker),
             Refused::AddressRate => (Lack::ConnectionRate, Fault::Client),
-            Refused::Stopping | Refused::Protocol => {
+            Refused::Stopping | Refused::Protocol | Refused::UnackedFailed => {
                 return tracing::debug!(%peer, why = why.name(), "connection refused");
             }
         };

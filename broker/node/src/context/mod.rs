@@ -21,6 +21,7 @@ use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::cluster::holds::Holds;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{Image, TopicPartition};
+use ringlog_metrics::Refused;
 use ringlog_metrics::bucket::Asked;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::refusals::{Fault, Lack};
@@ -181,9 +182,9 @@ impl<'a> Context<'a> {
         self.reply(client.to, (client.respond)(self.world, answers));
     }
 
-    /// Closes a client's connection, and logs why.
+    /// Closes the connection of a client that broke the protocol or a limit, and logs why.
     pub fn close(&mut self, conn: ConnId, why: String) {
-        self.outbox.to_clients.push_back((conn, ToClient::Close(why)));
+        self.outbox.to_clients.push_back((conn, ToClient::Close(Refused::Protocol, why)));
     }
 
     /// Reports that `whom` was refused for lack of a resource.

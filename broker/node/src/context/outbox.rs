@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use ringlog_api::outcome::Respond;
 use ringlog_api::{Reply, ReplyTo};
+use ringlog_metrics::Refused;
 use ringlog_metrics::status::Findings;
 use ringlog_partition::gather::ByShard;
 use ringlog_partition::slab::{ProduceKey, SessionKey};
@@ -28,8 +29,8 @@ pub struct Responder<A> {
 pub enum ToClient {
     /// The reply to the request of that sequence; `None` for Produce with acks = 0.
     Reply(u64, Option<Reply<Slice>>),
-    /// Close it, and log this reason.
-    Close(String),
+    /// Close it, count the reason, and log the text.
+    Close(Refused, String),
 }
 
 /// The outgoing queues of one shard.

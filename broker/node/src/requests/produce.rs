@@ -32,6 +32,7 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::access::{Operation, Resource};
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{TopicPartition, names};
+use ringlog_metrics::Refused;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::waits::Wait;
 use ringlog_partition::condition::Condition;
@@ -227,7 +228,8 @@ struct RequestState<'a> {
 /// learn of the error.
 pub fn fail_unacked(cx: &mut Context<'_>, conn: ConnId, error: ErrorCode) {
     cx.counters.error(ringlog_wire::api::produce::API.key, error);
-    cx.close(conn, format!("a produce with acks = 0 failed: {}", error.name()));
+    let why = format!("a produce with acks = 0 failed: {}", error.name());
+    cx.outbox.to_clients.push_back((conn, ToClient::Close(Refused::UnackedFailed, why)));
 }
 
 /// The first version of Produce that names topics by their ids (KIP-516).
