@@ -190,21 +190,26 @@ pub struct SpaceAccount {
 
 impl SpaceAccount {
     /// Whether a producer may append `bytes`. The first refusal stops the producers of all shards.
+    /// The room remains for the next batch unless [`SpaceAccount::appended`] uses it.
     pub fn admit(&mut self, space: &DiskSpace, bytes: u64) -> bool {
         if space.is_full() {
             return false;
         }
         if self.credit < bytes {
-            let more = bytes.max(CREDIT_BYTES);
+            let more = (bytes - self.credit).max(CREDIT_BYTES);
             if !space.charge(more, 0) {
                 space.is_full.store(true, Relaxed);
                 return false;
             }
             self.credit += more;
         }
-        self.credit -= bytes;
-        self.used(bytes);
         true
+    }
+
+    /// Notes that a log has taken the `bytes` that were just admitted.
+    pub fn appended(&mut self, bytes: u64) {
+        self.credit = self.credit.checked_sub(bytes).expect("the bytes were admitted");
+        self.used(bytes);
     }
 
     /// Charges a preallocation if at least `keep` bytes stay available; says whether it did.
@@ -217,9 +222,9 @@ impl SpaceAccount {
         is_charged
     }
 
-    /// Whether the file system is known to have all that this shard has used.
+    /// Whether [`SpaceAccount::settle`] has nothing to do.
     pub fn is_settled(&self) -> bool {
-        self.unsettled == 0
+        self.unsettled == 0 && self.credit <= CREDIT_BYTES
     }
 
     fn used(&mut self, bytes: u64) {
@@ -229,6 +234,10 @@ impl SpaceAccount {
 
     /// Settles everything but `unwritten` bytes of records and the preallocations in flight.
     pub fn settle(&mut self, space: &DiskSpace, unwritten: u64) {
+        // A large batch that was refused must not keep its room from the other shards.
+        let unused = self.credit.saturating_sub(CREDIT_BYTES);
+        space.charged.fetch_sub(unused, Relaxed);
+        self.credit -= unused;
         let allocating: u64 = self.preallocations.iter().map(|it| it.bytes).sum();
         let done = self.unsettled.saturating_sub(unwritten + allocating);
         space.settled.fetch_add(done, Release);

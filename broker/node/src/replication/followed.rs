@@ -235,10 +235,15 @@ impl Followed {
             self.fail(cx, topic_partition, &"the disk hangs or fails");
             return None;
         }
-        if !is_internal && !account.admit(&log_dir.space, records.bytes().len() as u64) {
-            cx.emit(Event::NoSpaceToFollow(topic_partition));
-            self.fail(cx, topic_partition, &"the disk is nearly full");
-            return None;
+        if !is_internal {
+            let bytes = records.bytes().len() as u64;
+            if !account.admit(&log_dir.space, bytes) {
+                cx.emit(Event::NoSpaceToFollow(topic_partition));
+                self.fail(cx, topic_partition, &"the disk is nearly full");
+                return None;
+            }
+            // An append that fails may still have taken some of the batches.
+            account.appended(bytes);
         }
         let exceeds_memory = records.bytes().len() > cx.shared.config.pool_capacity() / 2;
         let error = match append(cx, log_key, position, records) {

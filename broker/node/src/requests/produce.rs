@@ -360,7 +360,7 @@ fn check_condition(
     Ok(())
 }
 
-/// Charges a batch of `bytes` to `account`, or says why the log directory does not take it.
+/// Makes room for `bytes` in `account`, or says why the log directory does not take it.
 fn reserve_disk_space(
     dir: &LogDir,
     account: &mut SpaceAccount,
@@ -832,6 +832,9 @@ impl Produces {
             ProduceError::new(error, "The log did not take the batch.")
         })?;
 
+        if !appended.duplicate {
+            cx.disk.dirs[hosted.dir].space.appended(header.size() as u64);
+        }
         let record_count = (appended.last_offset + 1 - appended.base_offset) as u64;
         hosted.counts.appended(record_count, header.size());
         cx.counters.traffic.messages_in += record_count;
