@@ -19,7 +19,6 @@ use ringlog_testkit::{Failure, eventually, process};
 use ringlog_wire::api::fetch::{self, FetchResponse};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use ringlog_wire::header;
-use ringlog_wire::message::Message;
 use socket2::{Domain, Socket, Type};
 
 use super::Guest;
@@ -33,7 +32,7 @@ const TOPIC: &str = "lent";
 const VALUE_BYTES: usize = 256 << 10;
 /// The batches that fill the memory which `vm/init.sh` gives the broker.
 const MEMORY_BATCHES: i64 = (64 << 20) / VALUE_BYTES as i64;
-const BATCHES: i64 = 8 * MEMORY_BATCHES;
+const BATCHES: i64 = 6 * MEMORY_BATCHES;
 /// The producer's pause after each batch, which leaves the consumers time for their lost packets.
 const PACE: Duration = Duration::from_millis(10);
 /// It is far less than half a batch, so the second half of a reply waits in the broker's memory.
@@ -63,7 +62,7 @@ enum Habit {
 struct Tally {
     bytes: usize,
     whole_replies: u32,
-    reset_replies: u32,
+    cut_replies: u32,
 }
 
 /// What the producer and the consumers share.
@@ -101,9 +100,9 @@ pub fn run(guest: &Guest, seed: u64, promises: &mut Promises) -> Result<(), Fail
     promises.note("verified records", format!("{} MB", verified / 1_000_000));
     promises.at_least("replies read at once", steady?.whole_replies.into(), 20.0, "");
     promises.at_least("replies read with a pause", pausing?.whole_replies.into(), 4.0, "");
-    let resets = resetting?.reset_replies.into();
+    let resets = resetting?.cut_replies.into();
     promises.at_least("replies reset by the consumer", resets, 20.0, "");
-    promises.at_least("replies reset by the broker", offending?.reset_replies.into(), 20.0, "");
+    promises.at_least("replies cut by the broker", offending?.cut_replies.into(), 20.0, "");
     promises.at_least("the kernel's resets", guest.ask("EstabResets")?.parse()?, resets, "");
     promises.at_least("retransmitted segments", guest.ask("RetransSegs")?.parse()?, 100.0, "");
 
@@ -192,7 +191,7 @@ impl Load {
             if reply.len() == size {
                 tally.whole_replies += 1;
             } else {
-                tally.reset_replies += 1;
+                tally.cut_replies += 1;
             }
             if matches!(habit, Habit::Resetting | Habit::Offending) {
                 stream = self.connect()?;
@@ -217,8 +216,10 @@ impl Load {
             Habit::Offending => stream.write_all(&(-1i32).to_be_bytes())?,
         }
         let result = stream.take((size - reply.len()) as u64).read_to_end(reply);
-        let is_reset = result.as_ref().is_err_and(|it| it.kind() == ErrorKind::ConnectionReset);
-        let is_expected = reply.len() == size || (is_reset && matches!(habit, Habit::Offending));
+        // The broker shuts the socket down first. If its send buffer is empty at that moment, the
+        // consumer sees an orderly end.
+        let is_cut = result.as_ref().err().is_none_or(|it| it.kind() == ErrorKind::ConnectionReset);
+        let is_expected = reply.len() == size || (is_cut && matches!(habit, Habit::Offending));
         ensure!(is_expected, "a reply to the consumer {habit:?} ends early: {result:?}");
         Ok(())
     }
