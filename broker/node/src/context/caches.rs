@@ -77,14 +77,6 @@ pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
     may_begin
 }
 
-/// Counts `bytes` of indexes that a read has loaded for the log `log_key`.
-pub fn index_loaded(cx: &mut Context<'_>, log_key: LogKey, bytes: usize) {
-    cx.logs.index_bytes += bytes;
-    if cx.logs.index_bytes > cx.account.limit(Use::Indexes) {
-        evict_indexes(cx, Some(log_key));
-    }
-}
-
 /// Once a tick: brings indexes back within their budget.
 pub fn limit_indexes(cx: &mut Context<'_>) {
     evict_indexes(cx, None);
@@ -109,9 +101,10 @@ pub fn limit_indexes(cx: &mut Context<'_>) {
 
 /// Counts all indexes. Beyond the budget, drops those of closed segments, beginning with the log
 /// that was least recently read from the disk.
-fn evict_indexes(cx: &mut Context<'_>, spared: Option<LogKey>) {
+pub fn evict_indexes(cx: &mut Context<'_>, spared: Option<LogKey>) {
     let budget = cx.account.limit(Use::Indexes);
-    let mut total: usize = partitions(cx).map(|(_, it)| it.partition.log.index_bytes()).sum();
+    cx.logs.review();
+    let mut total = cx.logs.index_bytes;
     if total > budget {
         let mut logs: Vec<_> = partitions(cx).map(|(log_key, it)| (it.read_at, log_key)).collect();
         logs.sort_unstable();
@@ -122,8 +115,8 @@ fn evict_indexes(cx: &mut Context<'_>, spared: Option<LogKey>) {
                 break;
             }
         }
+        cx.logs.review();
     }
-    cx.logs.index_bytes = total;
 }
 
 fn partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (LogKey, &'a Hosted)> {

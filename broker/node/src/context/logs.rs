@@ -5,7 +5,7 @@
 //!
 //! Invariant: after its commit, every log that has a written chunk is in the eviction queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use ringlog_ids::DirIndex;
@@ -19,6 +19,7 @@ use ringlog_shard::fs::File;
 use ringlog_storage::journal::{Kind, LogMut, LogTable, Usage};
 use ringlog_storage::{FileId, Log, Prefetch};
 
+use crate::context::log_sets::LogSet;
 use crate::files::read_cache::Segment;
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
@@ -29,6 +30,25 @@ pub struct Reported {
     pub recovery_point: i64,
     pub log_start: i64,
     pub high_watermark: i64,
+}
+
+/// What [`Logs::review`] has last found in a log.
+#[derive(Clone, Copy, Default)]
+struct Reviewed {
+    is_in_set: [bool; LogSet::ALL.len()],
+    index_bytes: usize,
+    unwritten_bytes: u64,
+}
+
+impl Reviewed {
+    fn of(hosted: &Hosted) -> Reviewed {
+        let log = &hosted.partition.log;
+        Reviewed {
+            is_in_set: LogSet::ALL.map(|set| set.includes(hosted)),
+            index_bytes: if hosted.deleted { 0 } else { log.index_bytes() },
+            unwritten_bytes: log.unwritten_bytes(),
+        }
+    }
 }
 
 /// The last steps of a log that moves to another directory.
@@ -51,6 +71,9 @@ pub struct Hosted {
     pub files: Vec<(FileId, SegmentFile)>,
     /// Whether the log is marked for the commit at the end of the turn.
     is_dirty: bool,
+    /// Whether the log waits for the next [`Logs::review`].
+    is_changed: bool,
+    reviewed: Reviewed,
     /// The log's key in the eviction queue, if it is queued.
     eviction_key: Option<u64>,
     /// When the log was last read from the disk.
@@ -96,6 +119,8 @@ impl Hosted {
             dir,
             files: Vec::new(),
             is_dirty: false,
+            is_changed: true,
+            reviewed: Reviewed::default(),
             eviction_key: None,
             read_at: None,
             waits_to_write: [false; 2],
@@ -132,6 +157,20 @@ impl Hosted {
         (self.topic_partition, end)
     }
 
+    /// Whether the recovery point or the log start offset has moved since the last report.
+    pub fn has_unreported_offsets(&self) -> bool {
+        let log = &self.partition.log;
+        self.reported.recovery_point != log.recovery_point()
+            || self.reported.log_start != log.log_start_offset()
+    }
+
+    /// Whether this is a follower that waits for its log start offset to reach the checkpoint file.
+    pub fn has_unsaved_start(&self) -> bool {
+        let partition = &self.partition;
+        partition.followed().is_some()
+            && partition.saved_log_start < partition.log.log_start_offset()
+    }
+
     /// Whether the log is about to leave the table for the last step of its move.
     pub fn is_switching(&self) -> bool {
         self.move_step == Some(MoveStep::Switching)
@@ -154,6 +193,8 @@ pub struct DirSums {
     pub held_bytes: u64,
     /// For each kind of journal, the bytes that depend on it.
     pub dependent_bytes: [u64; 2],
+    /// The bytes that the segments lacked at the last [`Logs::review`].
+    pub unwritten_bytes: u64,
 }
 
 /// The table of open logs.
@@ -162,9 +203,12 @@ pub struct Logs {
     hosted: Slab<LogKey, Hosted>,
     /// Logs with something to write or to acknowledge at the end of the turn.
     dirty: Vec<LogKey>,
+    /// The logs that were added, or borrowed for a change, since the last [`Logs::review`].
+    changed: Vec<LogKey>,
+    sets: [BTreeSet<LogKey>; LogSet::ALL.len()],
     /// The sum of [`Hosted::producers_counted`].
     pub producers_count: usize,
-    /// The bytes that indexes took at the last tick, plus those loaded since.
+    /// The bytes that indexes took at the last [`Logs::review`].
     pub index_bytes: usize,
     /// The bytes of chunks that cannot be evicted until they are written.
     pub held_bytes: u64,
@@ -190,7 +234,44 @@ impl Logs {
     }
 
     pub fn get_mut(&mut self, log_key: LogKey) -> Option<&mut Hosted> {
-        self.hosted.get_mut(log_key)
+        let hosted = self.hosted.get_mut(log_key)?;
+        if !hosted.is_changed {
+            hosted.is_changed = true;
+            self.changed.push(log_key);
+        }
+        Some(hosted)
+    }
+
+    /// Brings the [sets](LogSet), and the sums of index bytes and unwritten bytes, up to date.
+    pub fn review(&mut self) {
+        while let Some(log_key) = self.changed.pop() {
+            self.prefetch_ahead(self.changed.iter().rev());
+            if let Some(reviewed) = self.get(log_key).map(Reviewed::of) {
+                self.note_review(log_key, reviewed);
+            }
+        }
+    }
+
+    fn note_review(&mut self, log_key: LogKey, new: Reviewed) {
+        let Some(hosted) = self.hosted.get_mut(log_key) else { return };
+        hosted.is_changed = false;
+        let old = std::mem::replace(&mut hosted.reviewed, new);
+        let sums = &mut self.by_dir[hosted.dir];
+        sums.unwritten_bytes = sums.unwritten_bytes + new.unwritten_bytes - old.unwritten_bytes;
+        self.index_bytes = self.index_bytes + new.index_bytes - old.index_bytes;
+        for (number, set) in self.sets.iter_mut().enumerate() {
+            match (old.is_in_set[number], new.is_in_set[number]) {
+                (false, true) => _ = set.insert(log_key),
+                (true, false) => _ = set.remove(&log_key),
+                (false, false) | (true, true) => {}
+            }
+        }
+    }
+
+    /// The logs that are in a set now.
+    pub fn in_set(&mut self, set: LogSet) -> Vec<LogKey> {
+        self.review();
+        self.sets[set as usize].iter().copied().collect()
     }
 
     /// Whether a segment was deleted or compacted, or its log has left the table.
@@ -207,10 +288,13 @@ impl Logs {
     }
 
     pub fn insert(&mut self, hosted: Hosted) -> LogKey {
-        self.hosted.insert(hosted)
+        let log_key = self.hosted.insert(hosted);
+        self.changed.push(log_key);
+        log_key
     }
 
     pub fn remove(&mut self, log_key: LogKey) -> Option<Hosted> {
+        self.note_review(log_key, Reviewed::default());
         let hosted = self.hosted.remove(log_key)?;
         let sums = &mut self.by_dir[hosted.dir];
         self.held_bytes -= hosted.shard_held_bytes;

@@ -4,6 +4,7 @@
 
 pub mod caches;
 pub mod disk;
+pub mod log_sets;
 pub mod logs;
 pub mod outbox;
 pub mod shared;

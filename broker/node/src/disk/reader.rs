@@ -217,7 +217,7 @@ impl DiskReader {
             }
             BlockingRead::Index(id, Ok((index, timeindex))) => {
                 hosted.partition.log.load_index(id, &index, &timeindex);
-                caches::index_loaded(cx, read.log_key, index.len() + timeindex.len());
+                caches::evict_indexes(cx, Some(read.log_key));
                 self.read_again(cx, read);
             }
             BlockingRead::Large(plan, Ok(bytes), _) => self.on_large_read(cx, read, &plan, &bytes),

@@ -106,8 +106,9 @@ fn settle(cx: &mut Context<'_>, dir: DirIndex) {
     if account.is_settled() {
         return;
     }
+    cx.logs.review();
     let log = |log_key| cx.logs.get(log_key).filter(|it| it.dir == dir).map(|it| &it.partition.log);
-    let unwritten = cx.logs.keys().filter_map(log).map(|log| log.unwritten_bytes()).sum();
+    let unwritten = cx.logs.by_dir[dir].unwritten_bytes;
     account.preallocations.retain(|it| log(it.log_key).is_some_and(|log| log.is_in_flight(it.id)));
     account.settle(&cx.shared.dirs.open[dir].space, unwritten);
 }

@@ -11,6 +11,8 @@ use ringlog_partition::slab::LogKey;
 
 /// The most bytes that a round leaves above the recovery points of a shard's logs.
 const SCAN_BYTES_MAX: u64 = 256 << 20;
+/// This many bytes of each log do not count. Scanning them takes no longer than opening the log.
+const FREE_BYTES: u64 = 32 << 10;
 /// How many of the other logs have their turn in each round.
 const TURNS_PER_ROUND: usize = 16;
 
@@ -25,11 +27,12 @@ impl CheckpointChoice {
     pub fn next_round(&mut self, mut logs: Vec<(LogKey, u64)>) -> BTreeSet<LogKey> {
         let mut chosen = BTreeSet::new();
         let mut others = Vec::new();
-        let mut scan_bytes: u64 = logs.iter().map(|(_, bytes)| bytes).sum();
-        logs.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        let cost = |bytes: u64| bytes.saturating_sub(FREE_BYTES);
+        let mut scan_bytes: u64 = logs.iter().map(|(_, bytes)| cost(*bytes)).sum();
+        logs.sort_by_key(|(_, bytes)| Reverse(cost(*bytes)));
         for (log_key, bytes) in logs {
             if scan_bytes > SCAN_BYTES_MAX {
-                scan_bytes -= bytes;
+                scan_bytes -= cost(bytes);
                 chosen.insert(log_key);
             } else {
                 others.push(log_key);
@@ -66,8 +69,13 @@ mod tests {
     }
 
     #[test]
+    fn tiny_logs_only_take_turns_however_many_there_are() {
+        assert_eq!(CheckpointChoice::default().next_round(logs(50_000, 20_000)).len(), 16);
+    }
+
+    #[test]
     fn many_small_logs_do_not_add_up_to_a_long_scan() {
-        let chosen = CheckpointChoice::default().next_round(logs(1000, 1 << 20));
+        let chosen = CheckpointChoice::default().next_round(logs(1000, FREE_BYTES + (1 << 20)));
         assert_eq!(1000 - chosen.len(), 256 - 16);
     }
 }

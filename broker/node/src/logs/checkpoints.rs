@@ -2,9 +2,10 @@
 //! directory.
 //!
 //! Each shard tells shard 0 when the offsets of its logs have changed. Shard 0 writes the files on
-//! its helper threads, at most once a second. A late checkpoint only costs a longer scan after a
-//! crash. DeleteRecords forces an immediate write, and its response waits for that write. A
-//! follower tells its leader of a new log start offset only after the write.
+//! its helper threads, at most once a second, and less often if they are long. A late checkpoint
+//! only costs a longer scan after a crash. DeleteRecords forces an immediate write, and its
+//! response waits for that write. A follower tells its leader of a new log start offset only after
+//! the write.
 //!
 //! Invariant: a topic's deletion counts as applied only once the files no longer list it. They
 //! identify partitions by name, so a new topic of that name would inherit the old log start offset.
@@ -26,18 +27,22 @@ use ringlog_shard::Queue;
 use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
-use crate::context::logs::Hosted;
+use crate::context::log_sets::LogSet;
 use crate::message::{AfterCheckpoint, Answered, Completion, Message};
 
 /// A broker in a cluster stops if failing checkpoint writes keep it from applying metadata for this
 /// many milliseconds. The value is Kafka's `log.dir.failure.timeout.ms`.
 const BLOCKED_MS_MAX: i64 = 30_000;
+/// Each write of the files visits all partitions. So the writes that nobody waits for are one tick
+/// further apart for every this many partitions.
+const PARTITIONS_PER_TICK: usize = 5000;
 
 /// What shard 0 knows of every partition's recovery point.
 #[derive(Debug, Default)]
 pub struct Checkpoints {
     ends: Ends,
     dirs: Vec<Files>,
+    ticks_since_write: usize,
 }
 
 type Ends = HashMap<TopicPartition, PartitionEnd>;
@@ -75,20 +80,15 @@ impl Checkpoints {
     pub fn report(cx: &mut Context<'_>, unopened: Vec<(TopicPartition, PartitionEnd)>) {
         let mut ends = unopened;
         let mut unsaved = BTreeMap::<_, Vec<_>>::new();
-        for log_key in cx.logs.keys().collect::<Vec<LogKey>>() {
+        for log_key in cx.logs.in_set(LogSet::Unreported) {
             let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
-            let log = &hosted.partition.log;
-            let flushed = log.recovery_point();
-            let log_start = log.log_start_offset();
-            if hosted.partition.followed().is_some() && hosted.partition.saved_log_start < log_start
-            {
+            if hosted.has_unsaved_start() {
+                let log_start = hosted.partition.log.log_start_offset();
                 unsaved.entry(hosted.dir).or_default().push((log_key, log_start));
             }
-            let told = (hosted.reported.recovery_point, hosted.reported.log_start);
-            if hosted.deleted || told == (flushed, log_start) {
-                continue;
+            if !hosted.deleted && hosted.has_unreported_offsets() {
+                ends.push(hosted.report_offsets());
             }
-            ends.push(hosted.report_offsets());
         }
 
         if !ends.is_empty() {
@@ -102,11 +102,11 @@ impl Checkpoints {
         }
     }
 
-    /// Tells shard 0 of the high watermarks that have moved, for the logs that `is_wanted` selects.
-    pub fn report_high_watermarks(cx: &mut Context<'_>, is_wanted: impl Fn(&Hosted) -> bool) {
+    /// Tells shard 0 of the high watermarks that have moved, among these logs.
+    pub fn report_high_watermarks(cx: &mut Context<'_>, log_keys: Vec<LogKey>) {
         let mut ends = Vec::new();
-        for log_key in cx.logs.keys().collect::<Vec<_>>() {
-            if let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| !it.deleted && is_wanted(it))
+        for log_key in log_keys {
+            if let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| !it.deleted)
                 && hosted.reported.high_watermark != hosted.partition.high_watermark()
             {
                 ends.push(hosted.report_offsets());
@@ -141,8 +141,18 @@ impl Checkpoints {
         files.write(cx, &mut self.ends);
     }
 
+    /// Once a second: writes the checkpoint files if that is due, or if a write has failed.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.ticks_since_write += 1;
+        let is_due = self.ticks_since_write >= self.ends.len() / PARTITIONS_PER_TICK;
+        if is_due || self.dirs.iter().any(|files| files.failing_since_ms.is_some()) {
+            self.write(cx);
+        }
+    }
+
     /// Writes the checkpoint files in which something has moved.
-    pub fn write(&mut self, cx: &mut Context<'_>) {
+    fn write(&mut self, cx: &mut Context<'_>) {
+        self.ticks_since_write = 0;
         for files in &mut self.dirs {
             files.write(cx, &mut self.ends);
         }

@@ -30,6 +30,7 @@ use ringlog_storage::cleaner::{STEP_READ_BYTES_MAX, Swap, Traffic};
 use ringlog_storage::{DiskError, DiskErrorKind};
 
 use crate::context::Context;
+use crate::context::log_sets::LogSet;
 use crate::context::logs::Hosted;
 use crate::memory::account::{Charge, Use};
 use crate::message::event::Event;
@@ -136,10 +137,11 @@ impl LogCleaner {
     }
 
     /// Returns the bytes that were appended to the compacted logs since the last call.
-    fn measure_growth(&mut self, cx: &Context<'_>) -> u64 {
+    fn measure_growth(&mut self, cx: &mut Context<'_>) -> u64 {
+        let compacted = cx.logs.in_set(LogSet::Compacted).into_iter();
         let size = |log_key| Some((log_key, cx.logs.get(log_key)?.partition.log.size_bytes()));
         let sizes =
-            cx.logs.keys().filter(|&log_key| is_compacted(cx, log_key)).filter_map(size).collect();
+            compacted.filter(|&log_key| is_compacted(cx, log_key)).filter_map(size).collect();
         let before = std::mem::replace(&mut self.sizes, sizes);
         let grown = |(log_key, bytes): (&LogKey, &u64)| bytes.checked_sub(*before.get(log_key)?);
         self.sizes.iter().filter_map(grown).sum()
@@ -160,8 +162,9 @@ impl LogCleaner {
             self.uncleanable.contains(&log_key)
                 || self.postponed.get(&log_key).is_some_and(|failed_ms| *failed_ms > retried_ms)
         };
+        let compacted = cx.logs.in_set(LogSet::Compacted).into_iter();
         let candidates =
-            cx.logs.keys().filter(|&log_key| is_compacted(cx, log_key) && !is_skipped(log_key));
+            compacted.filter(|&log_key| is_compacted(cx, log_key) && !is_skipped(log_key));
         let due = candidates.filter_map(|log_key| {
             let partition = &cx.logs.get(log_key)?.partition;
             Some((log_key, partition.log.needs_cleaning(now_ms, partition.high_watermark())?))

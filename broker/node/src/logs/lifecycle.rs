@@ -34,6 +34,7 @@ use ringlog_wire::error::ErrorCode;
 
 use self::moves::Moves;
 use crate::context::Context;
+use crate::context::log_sets::LogSet;
 use crate::context::logs::Hosted;
 use crate::context::shared::ClosedLog;
 use crate::logs::outages::Outages;
@@ -413,8 +414,7 @@ impl Lifecycle {
                 && hosted.partition.may_reopen()
                 && !hosted.is_being_rescued
         };
-        let log_keys: Vec<LogKey> = cx.logs.keys().collect();
-        for log_key in log_keys {
+        for log_key in cx.logs.in_set(LogSet::Failed) {
             let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| due(it)) else { continue };
             if !hosted.partition.log.needs_journal() {
                 self.reopen(cx, log_key);
@@ -829,13 +829,7 @@ fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
                 "recovery truncated the log after its last valid batch"
             )
         } else {
-            tracing::info!(
-                partition = dir,
-                offset,
-                bytes,
-                ?reason,
-                "recovery trimmed unwritten space"
-            )
+            tracing::debug!(partition = dir, offset, bytes, "recovery ended at unwritten space")
         }
     }
     if !report.corrected_offsets.is_empty() {

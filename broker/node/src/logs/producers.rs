@@ -115,7 +115,7 @@ impl ProducerUpkeep {
         };
         self.chosen = self.choice.next_round(cx.logs.keys().filter_map(growth).collect());
         // By its high watermark, a start notices the loss of a log that has had no checkpoint.
-        Checkpoints::report_high_watermarks(cx, |_| true);
+        Checkpoints::report_high_watermarks(cx, self.due.iter().copied().collect());
     }
 
     /// Once a tick: begins a round of checkpoints when it is due.

@@ -11,6 +11,7 @@ use ringlog_partition::topics::Place;
 use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
+use crate::context::log_sets::LogSet;
 use crate::message::event::Event;
 
 /// Watches whether a shard's logs get their records onto the disk.
@@ -24,12 +25,11 @@ impl Pulse {
     /// Sends the membership thread a pulse for each log directory, unless one of its logs has made
     /// no progress since the last tick.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let waiting = cx.logs.keys().filter_map(|log_key| {
+        let waiting = cx.logs.in_set(LogSet::NotDurable).into_iter().filter_map(|log_key| {
             let log = &cx.logs.get(log_key)?.partition.log;
             // The errors of one log are no reason to give up the others.
             let may_have_error = log.is_failed() || log.awaits_checkpoint();
-            let durable = log.durable_offset();
-            (durable < log.end_offset() && !may_have_error).then_some((log_key, durable))
+            (!may_have_error).then_some((log_key, log.durable_offset()))
         });
         let before = std::mem::replace(&mut self.waiting, waiting.collect());
         let stuck =

@@ -8,6 +8,7 @@ use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 
 use crate::context::Context;
+use crate::context::log_sets::LogSet;
 use crate::logs::checkpoints::Checkpoints;
 
 /// The interval between checkpoints of high watermarks, in seconds: Kafka's
@@ -69,7 +70,8 @@ pub fn isr_change_refused(
 /// due.
 pub fn tick(cx: &mut Context<'_>) {
     let now_ms = cx.core.steady_ms();
-    for log_key in cx.logs.keys().collect::<Vec<_>>() {
+    let replicated = cx.logs.in_set(LogSet::Replicated);
+    for &log_key in &replicated {
         let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| !it.deleted) else { continue };
         if hosted.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
             cx.logs.touch(log_key);
@@ -77,8 +79,6 @@ pub fn tick(cx: &mut Context<'_>) {
     }
     if now_ms / 1000 % CHECKPOINT_SECONDS == 0 {
         // The only replica of a partition is in no hurry: all that it has is committed.
-        Checkpoints::report_high_watermarks(cx, |it| {
-            !it.partition.is_leader() || !it.partition.followers().is_empty()
-        });
+        Checkpoints::report_high_watermarks(cx, replicated);
     }
 }

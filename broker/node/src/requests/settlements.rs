@@ -21,6 +21,7 @@ use ringlog_wire::api::list_transactions::{QUESTIONS_MAX, Question};
 
 use super::PARTS_WAIT_MAX;
 use crate::context::Context;
+use crate::context::log_sets::LogSet;
 use crate::coordinators::Coordinators;
 use crate::memory::pool::{LogMemory, PoolMemory};
 use crate::message::event::{Event, Inquiry};
@@ -149,7 +150,8 @@ impl Settlements {
         }
         if self.next_look_ms <= cx.core.steady_ms() {
             self.next_look_ms = cx.core.steady_ms() + LOOK_INTERVAL_MS;
-            let open = cx.logs.keys().flat_map(|log_key| open_in(cx, log_key));
+            let log_keys = cx.logs.in_set(LogSet::InTransaction);
+            let open = log_keys.into_iter().flat_map(|log_key| open_in(cx, log_key));
             for subject in Vec::from_iter(self.watched.keys().copied().chain(open)) {
                 self.watch(cx, subject);
             }

@@ -62,7 +62,7 @@ const WORK: &[Work] = &[
     each_tick(|cx, shard| shard.parts.disk.journals.tick(cx)),
     each_tick(|cx, shard| shard.parts.producers.tick(cx)),
     each_tick(|cx, shard| Checkpoints::report(cx, shard.parts.lifecycle.take_unreported(cx))),
-    each_tick(|cx, shard| shard.parts.checkpoints.write(cx)),
+    each_tick(|cx, shard| shard.parts.checkpoints.tick(cx)),
     each_tick(|cx, shard| shard.parts.coordinators.tick(cx)),
     each_tick(|cx, shard| shard.parts.coordinators.producer_ids.tick(cx)),
     each_tick(|cx, shard| shard.parts.coordinators.resume_initialising(cx)),
