@@ -5,6 +5,7 @@
 
 mod crossing;
 mod disks;
+mod many_partitions;
 mod slow_partitions;
 
 use std::net::SocketAddr;
@@ -26,14 +27,17 @@ use crate::promises::Promises;
 /// The options of `cargo acceptance large-machine`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Parts to run. All but crossing need root
+    /// Parts to run. All but crossing and many-partitions need root
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "crossing,throttled-disks,frozen-disk,slow-partitions")]
+    #[arg(default_value = "crossing,throttled-disks,frozen-disk,slow-partitions,many-partitions")]
     parts: Vec<Part>,
     /// The numbers of shards in the part crossing. Each shard may take 64 MiB of memory
     #[arg(long, value_delimiter = ',', default_value = "2,8,32,64")]
     #[arg(value_parser = clap::value_parser!(u16).range(2..))]
     shards: Vec<u16>,
+    /// The number of topics in the part many-partitions. Each has 5,000 partitions
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
+    topics: u16,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -46,6 +50,8 @@ enum Part {
     FrozenDisk,
     /// Count the disk operations for 1,000 slow partitions, beside Apache Kafka
     SlowPartitions,
+    /// Time the stop and the recovery of one shard with 50,000 slow partitions
+    ManyPartitions,
 }
 
 /// Runs the parts. Returns an error if a check failed.
@@ -53,7 +59,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     if arguments.parts.contains(&Part::SlowPartitions) {
         Kafka::fetch(place)?;
     }
-    if arguments.parts.iter().any(|part| *part != Part::Crossing) {
+    if arguments.parts.iter().any(|part| !matches!(part, Part::Crossing | Part::ManyPartitions)) {
         sandbox::enter(Vec::new())?;
     }
     let machine = Machine::read(place)?;
@@ -63,6 +69,9 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
             Part::Crossing => crossing::count(place, &arguments.shards, &mut promises),
             Part::ThrottledDisks => disks::throttle(place, &mut promises),
             Part::SlowPartitions => slow_partitions::count(place, &mut promises),
+            Part::ManyPartitions => {
+                many_partitions::measure(place, arguments.topics, &mut promises)
+            }
             Part::FrozenDisk => disks::freeze(place, &mut promises),
         };
         outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
