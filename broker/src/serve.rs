@@ -50,7 +50,7 @@ use ringlog_metrics::status::SharedStatus;
 use ringlog_net::connections;
 use ringlog_net::connections::Connections;
 use ringlog_net::own_controller::BrokerMessage;
-use ringlog_node::{ClosedLog, ShardMessage, Shared, Startup};
+use ringlog_node::{ClosedLog, ShardMessage, Shared, Startup, close_logs};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{PRODUCER_HISTORIES, Root, Step};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
@@ -197,7 +197,7 @@ impl Starting {
             tier: Default::default(),
             taken_producer_ids: logs::taken_producer_ids(&logs, image),
             share_sessions: Default::default(),
-            closed: Default::default(),
+            stopped: Default::default(),
         });
         let mut startups: Vec<_> =
             logs.into_iter().map(|logs| Startup { logs, ..Startup::default() }).collect();
@@ -371,20 +371,20 @@ impl Server {
     /// What went wrong; the directory then has no marker, and the next start recovers.
     pub fn wait(self) -> anyhow::Result<()> {
         self.handle.join().context("a shard ended")?;
-        let closed =
-            std::mem::take(&mut *self.shared.closed.lock().expect("the shards have ended"));
+        let shards =
+            std::mem::take(&mut *self.shared.stopped.lock().expect("the shards have ended"));
+        let is_complete = shards.len() == self.shared.config.shards;
+        let logs = close_logs(&self.shared.dirs, shards);
         // The lock must outlast the last write.
         let _lock = self.membership.lock();
-        self.membership.join().and(finish(&self.shared, closed))
+        self.membership.join().and(finish(&self.shared, &logs, is_complete))
     }
 }
 
-/// Leaves every log directory as far as the shards have `closed` its logs.
-fn finish(shared: &Shared, closed: Vec<Vec<ClosedLog>>) -> anyhow::Result<()> {
-    let is_complete = closed.len() == shared.config.shards;
-    let logs: Vec<_> = closed.into_iter().flatten().collect();
+/// Leaves every log directory as far as its `logs` are closed.
+fn finish(shared: &Shared, logs: &[ClosedLog], is_complete: bool) -> anyhow::Result<()> {
     let dirs = DirIndex::all(shared.dirs.open.len());
-    let results: Vec<_> = dirs.map(|dir| finish_dir(shared, dir, &logs, is_complete)).collect();
+    let results: Vec<_> = dirs.map(|dir| finish_dir(shared, dir, logs, is_complete)).collect();
     if results.iter().all(|result| matches!(result, Ok(true))) {
         tracing::info!("stopped cleanly");
     } else {

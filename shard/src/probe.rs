@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::io;
+use std::os::fd::AsFd;
 use std::path::Path;
 
 use io_uring::opcode;
@@ -126,7 +127,7 @@ pub fn io_uring() -> Result<[Finding; 2], Finding> {
     Ok([passed(ring(uring::try_out()))?, passed(operations())?])
 }
 
-fn kernel_release() -> String {
+pub(crate) fn kernel_release() -> String {
     rustix::system::uname().release().to_string_lossy().into_owned()
 }
 
@@ -275,11 +276,20 @@ const FILE_SYSTEMS: [(FsWord, &str); 9] = [
     (0xF2F5_2010, "f2fs"),
 ];
 
-fn file_system(file: &File) -> Finding {
+fn file_system_name(file: impl AsFd) -> String {
     let magic = rustix::fs::fstatfs(file).map(|found| found.f_type).unwrap_or_default();
     let name = FILE_SYSTEMS.iter().find(|(number, _)| *number == magic);
-    let name = name.map_or_else(|| format!("{magic:#x}"), |(_, name)| name.to_string());
-    let fine = matches!(name.as_str(), "ext4" | "xfs" | "f2fs");
+    name.map_or_else(|| format!("{magic:#x}"), |(_, name)| name.to_string())
+}
+
+/// Whether a file is on one of the file systems for local disks that Ringlog is made for.
+pub(crate) fn is_on_local_disk(file: impl AsFd) -> bool {
+    matches!(file_system_name(file).as_str(), "ext4" | "xfs" | "f2fs")
+}
+
+fn file_system(file: &File) -> Finding {
+    let name = file_system_name(file);
+    let fine = is_on_local_disk(file);
     let remedy = "put the data directory on a local ext4 or xfs: other file systems may copy on \
         write, go through the page cache, or lose data when the machine stops";
     finding(FILE_SYSTEM, name, "ext4 or xfs", fine, Level::Slow, remedy)

@@ -97,6 +97,9 @@ pub struct LogConfig {
     pub allocate_bytes: u64,
     /// The size in bytes of a segment's first preallocation.
     pub allocate_first_bytes: u64,
+    /// Recovery writes no checkpoint for an intact log of which it has scanned fewer bytes than
+    /// this. Reading them again after another crash is faster than the checkpoint's flushes.
+    pub rescan_bytes: u64,
     /// When a batch counts as durable.
     pub durability: Durability,
     /// The maximum number of writes in flight for one segment. A journal multiplies it by 4.
@@ -144,6 +147,7 @@ impl Default for LogConfig {
             segment_index_bytes: 10 << 20,
             allocate_bytes: 64 << 20,
             allocate_first_bytes: 64 << 10,
+            rescan_bytes: 256 << 10,
             durability: Durability::Written,
             inflight_writes_max: 4,
             write_bytes_max: 1 << 20,

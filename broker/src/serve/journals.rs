@@ -1,5 +1,11 @@
 //! Replays the journals that a crash has left, creates those of this run, and removes them at a
 //! clean stop. [`ringlog_storage::journal`] explains their files.
+//!
+//! After a crash, one flush of the volume follows the replay. It stands for a flush of every
+//! segment and directory, both here and when the logs are opened. The journals are removed only
+//! after it, so a power cut before it leads to the same replay. If that flush fails, it does not
+//! say which file has lost writes. The replay is then repeated with a flush of each file, as it is
+//! done from the beginning on a system whose flush of a volume is not reliable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,13 +20,13 @@ use ringlog_shard::fs::{DataDir, File, OpenMode};
 use ringlog_shard::threads;
 use ringlog_storage::DiskError;
 use ringlog_storage::journal::{
-    self, Contents, DIR, Entry, Fence, Files, Kind, LIST, Leftover, Name, Restored,
+    self, Contents, DIR, Entry, Fence, Files, Flush, Kind, LIST, Leftover, Name, Restored,
 };
 use ringlog_wire::Uuid;
 
 use super::copies::Listing;
 
-/// How many logs are restored at a time. Each thread mostly waits for a flush.
+/// How many logs are restored at a time. Each thread mostly waits for the disk.
 const REPLAY_THREADS: usize = 16;
 /// The journals of one kind take at most 1/64 of the volume together.
 const VOLUME_SHARE: u64 = 64;
@@ -143,6 +149,8 @@ pub(super) struct Replayed {
     /// Whether flushed records are missing. A power cut explains a torn last frame, and any loss in
     /// a journal that is never flushed.
     pub is_damaged: bool,
+    /// Whether all files and directories of the logs are known to be durable.
+    pub is_flushed: bool,
 }
 
 impl Replayed {
@@ -178,6 +186,7 @@ fn restore(
     root: &Root,
     Listing { found, ids }: &Listing,
     replicas: &Replicas<'_>,
+    flush: Flush,
 ) -> anyhow::Result<Replayed> {
     let data = &dir.data;
     let files = find(data)?;
@@ -208,7 +217,7 @@ fn restore(
         let restored = threads::map(REPLAY_THREADS, work, |(log, (dir, topic, index))| {
             let flushed = root.recovery_points.offsets.get(&(topic.clone(), *index)).unwrap_or(&0);
             let disk = &mut BlockingDisk(data.clone());
-            (log, dir, journal::restore(disk, dir.as_ref(), *flushed, logs[&log].clone()))
+            (log, dir, journal::restore(disk, dir.as_ref(), *flushed, logs[&log].clone(), flush))
         });
         let written = restored.into_iter().map(|((topic, index), dir, result)| {
             let topic_partition = TopicPartition { topic, index };
@@ -219,6 +228,27 @@ fn restore(
         }
     }
     Ok(replayed)
+}
+
+/// Like [`restore`], with as few flushes as the volume allows.
+fn restore_durably(
+    dir: &LogDir,
+    root: &Root,
+    listing: &Listing,
+    replicas: &Replicas<'_>,
+) -> anyhow::Result<Replayed> {
+    let has_crashed = root.clean.is_none() && !listing.found.partitions.is_empty();
+    if has_crashed && dir.volume.is_sync_reliable() {
+        let replayed = restore(dir, root, listing, replicas, Flush::Volume)?;
+        match dir.volume.sync() {
+            Ok(()) => return Ok(Replayed { is_flushed: true, ..replayed }),
+            Err(error) => {
+                let what = "the volume cannot be flushed, so each log is flushed: check the disk";
+                tracing::error!(dir = dir.path, %error, "{what}");
+            }
+        }
+    }
+    restore(dir, root, listing, replicas, Flush::EachFile)
 }
 
 /// If a replica has two logs, gives the logs in `dir` all their records before one is set aside.
@@ -235,7 +265,7 @@ pub(super) fn complete_duplicates(
     if replicas.duplicates().next().is_none() {
         return Ok(());
     }
-    let Replayed { stranded, .. } = restore(dir, root, listing, replicas)?;
+    let Replayed { stranded, .. } = restore(dir, root, listing, replicas, Flush::EachFile)?;
     match replicas.duplicates().find(|(log, _)| stranded.contains_key(log)) {
         None => Ok(()),
         Some((_, name)) => Err(anyhow!(
@@ -267,7 +297,7 @@ pub(super) fn replay(
     replicas: &Replicas<'_>,
 ) -> anyhow::Result<Replayed> {
     let data = &dir.data;
-    let mut replayed = restore(dir, root, listing, replicas)?;
+    let mut replayed = restore_durably(dir, root, listing, replicas)?;
     // The directory of a replica that is no longer here is set aside, and its name is used again.
     replayed.stranded.retain(|log, _| replicas.places.contains_key(log));
     if replayed.stranded.is_empty() {

@@ -9,22 +9,25 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use ringlog_shard::fs::DataDir;
+use ringlog_shard::threads;
 use ringlog_storage::journal;
 
 use super::copies::Listing;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How many directories are checked at a time.
+const THREADS: usize = 8;
 
 /// Returns when no segment and no journal in `data` has a write in flight.
 pub(super) fn wait(data: &DataDir, listing: &Listing) {
     let logs = listing.found.partitions.iter().map(|(dir, ..)| dir.as_str());
-    for dir in logs.chain([journal::DIR]) {
+    threads::map(THREADS, logs.chain([journal::DIR]).collect(), |dir| {
         // The replay and the recovery report a directory that cannot be read.
         let files = data.list(dir).unwrap_or_default();
         for file in files.iter().filter(|it| dir == journal::DIR || it.name.ends_with(".log")) {
             wait_for_file(data, &Path::new(dir).join(&file.name));
         }
-    }
+    });
 }
 
 fn wait_for_file(data: &DataDir, path: &Path) {

@@ -33,11 +33,11 @@ use super::copies::{self, Listing};
 use super::inspect::{self, read_root};
 use super::journals::{self, Replayed, Replicas};
 use super::log_dirs::{Further, FurtherDirs, absent};
-use super::progress::{CountingDisk, Progress};
+use super::progress::{OpeningDisk, Progress};
 use super::steps::run_steps;
 
 /// Logs that are opened at a time, where there are no more shards than that. After a crash each of
-/// them flushes a few files, and its thread mostly waits for the disk.
+/// them is read from the disk, for which its thread mostly waits.
 const OPENING_THREADS_MIN: usize = 8;
 
 /// Bytes of all logs together that are read once more at a start for what the snapshots of their
@@ -386,7 +386,7 @@ fn open_logs(
     work.sort_by_key(|(_, (rank, ..))| *rank);
     let one = LookBack::default();
     let bytes_max = one.bytes_max.min(LOOK_BACK_BYTES_MAX / work.len().max(1) as u64);
-    let open = |disk: &mut CountingDisk<'_>, (_, dir, live, is_tiered): (usize, DirIndex, _, _)| {
+    let open = |disk: &mut OpeningDisk<'_>, (_, dir, live, is_tiered): (usize, DirIndex, _, _)| {
         let look_back = LookBack { bytes_max, ..one };
         open_log(config, disk, image, dir, &recovered[dir], look_back, live, is_tiered)
     };
@@ -454,8 +454,8 @@ fn forget_lost_logs(data: &DataDir, recovered: &mut Recovered) -> anyhow::Result
     Ok(missing.is_empty())
 }
 
-/// What was recovered is flushed: said at once, so that a crash loop never scans the same bytes
-/// twice. What is said of topics that are gone ends here. Returns what the files say now.
+/// What was recovered is flushed: said at once, so that a crash loop never repeats a long
+/// scan. What is said of topics that are gone ends here. Returns what the files say now.
 fn write_recovery_points<'a>(
     data: &DataDir,
     root: &Root,
@@ -493,7 +493,7 @@ fn write_recovery_points<'a>(
 
 fn open_log(
     config: &Config,
-    disk: &mut CountingDisk<'_>,
+    disk: &mut OpeningDisk<'_>,
     image: &Image,
     dir: DirIndex,
     Recovered { root, histories, replayed, .. }: &Recovered,
@@ -516,6 +516,7 @@ fn open_log(
     let id = live.topic_id;
     let has_copies =
         live.exists && image.partition(id, live.partition).is_some_and(|it| it.replicas.len() > 1);
+    disk.is_flushed = replayed.is_flushed;
     let open = || open_at_start(disk, &live.dir, log_config, hint, id, look_back, has_copies);
     let topic_partition = TopicPartition { topic: id, index: live.partition };
     let leftover = replayed.stranded.get(&(id, live.partition)).cloned();

@@ -1,7 +1,7 @@
 //! Reports how far the start is with opening the logs, in the log and through `/health`.
 //!
 //! After a crash, one large log can take minutes. So the progress counts the bytes that are read as
-//! well as the logs that are done.
+//! well as the logs that are done. The disk that counts them also leaves out needless flushes.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -38,7 +38,7 @@ impl Progress<'_> {
         threads: usize,
         is_clean: bool,
         logs: Vec<(&DataDir, L)>,
-        open: impl Fn(&mut CountingDisk<'_>, L) -> R + Sync,
+        open: impl Fn(&mut OpeningDisk<'_>, L) -> R + Sync,
     ) -> Vec<R> {
         let count = logs.len();
         let is_recovery = !is_clean && !logs.is_empty();
@@ -47,7 +47,7 @@ impl Progress<'_> {
             tracing::info!(logs = count, "no clean stop is recorded: recovering the logs");
         }
         let opened = threads::map(threads, logs, |(data, log)| {
-            let mut disk = CountingDisk { disk: BlockingDisk(data.clone()), progress: self };
+            let mut disk = OpeningDisk::new(data.clone(), self);
             let opened = open(&mut disk, log);
             self.advance(|progress| progress.logs_done += 1);
             opened
@@ -78,45 +78,79 @@ impl Progress<'_> {
     }
 }
 
-/// The data directory as a disk that adds what is read from it to a [`Progress`].
-pub(super) struct CountingDisk<'a> {
+/// The disk through which one log is opened. It adds what is read to a [`Progress`].
+pub(super) struct OpeningDisk<'a> {
     disk: BlockingDisk,
     progress: &'a Progress<'a>,
+    /// Whether all files of the log and its directory are durable, so that a flush has nothing to
+    /// do. Any change ends that.
+    pub is_flushed: bool,
 }
 
-/// Implements methods of [`Disk`] by calling those of the inner disk.
+impl<'a> OpeningDisk<'a> {
+    fn new(data: DataDir, progress: &'a Progress<'a>) -> Self {
+        OpeningDisk { disk: BlockingDisk(data), progress, is_flushed: false }
+    }
+
+    fn for_reading(&mut self) -> &mut BlockingDisk {
+        &mut self.disk
+    }
+
+    fn for_changing(&mut self) -> &mut BlockingDisk {
+        self.is_flushed = false;
+        &mut self.disk
+    }
+}
+
+/// Implements methods of [`Disk`] by calling those of the inner disk, which `$access` returns.
 macro_rules! delegate {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
+    ($access:ident: $($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
         fn $name(&mut self, $($argument: $type),*) -> Result<$result, DiskError> {
-            self.disk.$name($($argument),*)
+            self.$access().$name($($argument),*)
         }
     )*};
 }
 
 // A method that is left out would do what the trait does by default, which may be nothing.
 #[deny(clippy::missing_trait_methods)]
-impl Disk for CountingDisk<'_> {
+impl Disk for OpeningDisk<'_> {
     fn read_at(&mut self, path: &Path, at: u64, into: &mut [u8]) -> Result<usize, DiskError> {
         let bytes = self.disk.read_at(path, at, into)?;
         self.progress.advance(|progress| progress.bytes_read += bytes as u64);
         Ok(bytes)
     }
 
-    delegate! {
+    fn sync(&mut self, path: &Path) -> Result<(), DiskError> {
+        if self.is_flushed { Ok(()) } else { self.disk.sync(path) }
+    }
+
+    fn sync_dir(&mut self, dir: &Path) -> Result<(), DiskError> {
+        if self.is_flushed { Ok(()) } else { self.disk.sync_dir(dir) }
+    }
+
+    fn replace(&mut self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
+        // After a failed write, the page cache may show what the disk does not have.
+        let is_there = self.is_flushed
+            && self.disk.forget(path).is_ok()
+            && self.disk.read_file(path).is_ok_and(|found| found == bytes);
+        if is_there { Ok(()) } else { self.for_changing().replace(path, bytes) }
+    }
+
+    delegate! { for_reading:
         list(dir: &Path) -> Vec<DirEntry>;
         size(path: &Path) -> u64;
         read_file(path: &Path) -> Vec<u8>;
-        write_at(path: &Path, at: u64, bytes: &[u8]) -> ();
         forget(path: &Path) -> ();
         write_back(path: &Path) -> ();
-        sync(path: &Path) -> ();
+    }
+
+    delegate! { for_changing:
+        write_at(path: &Path, at: u64, bytes: &[u8]) -> ();
         set_modified(path: &Path, modified_ms: i64) -> ();
         truncate(path: &Path, size: u64) -> ();
-        replace(path: &Path, bytes: &[u8]) -> ();
         rename(from: &Path, to: &Path) -> ();
         remove(path: &Path) -> ();
         create_dir(dir: &Path) -> ();
-        sync_dir(dir: &Path) -> ();
     }
 }
 
@@ -141,7 +175,7 @@ mod tests {
         let status = SharedStatus::default();
         let progress = Progress::new(&status, Clocks { wall_ms: || 0, now: racing_clock });
         let data = DataDir::create("/dev").unwrap();
-        let mut disk = CountingDisk { disk: BlockingDisk(data), progress: &progress };
+        let mut disk = OpeningDisk::new(data, &progress);
         let (mut reader, writer) = std::io::pipe().unwrap();
         let lines = tracing_subscriber::fmt().with_ansi(false).with_writer(Mutex::new(writer));
         tracing::subscriber::with_default(lines.finish(), || {

@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use rustix::fs::{Advice, CWD, FlockOperation, RenameFlags};
 
 use super::{File, OpenMode};
+use crate::probe;
 use crate::seam::simulated;
 
 /// Added to the name of a file that is about to replace another.
@@ -18,6 +19,9 @@ pub const REPLACEMENT_SUFFIX: &str = ".tmp";
 /// The bytes that [`DataDir::remove_gradually`] frees per step, about the size of a few large
 /// writes.
 const REMOVAL_STEP_BYTES: u64 = 4 << 20;
+
+/// From this version on, Linux's `syncfs` reports failed writes of metadata as well as of data.
+const SYNCFS_KERNEL_MIN: [u32; 2] = [5, 17];
 
 /// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +57,15 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// Whether [`Volume::sync`] is known to promise as much as a flush of each file. On FUSE, for
+    /// example, it may never reach the disk.
+    pub fn is_sync_reliable(&self) -> bool {
+        simulated!(true);
+        let release = probe::kernel_release();
+        let version = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
+        version.ge(SYNCFS_KERNEL_MIN) && self.dir.as_ref().is_some_and(probe::is_on_local_disk)
+    }
+
     /// Makes all earlier writes to the volume durable, including those of other processes.
     ///
     /// # Errors
@@ -67,7 +80,8 @@ impl Volume {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
         rustix::fs::syncfs(dir).inspect_err(|_| *failed = true)?;
-        Ok(())
+        // An ext4 without a journal writes some metadata after it has flushed the device's cache.
+        dir.sync_all().inspect_err(|_| *failed = true)
     }
 }
 
@@ -206,6 +220,11 @@ impl DataDir {
         File::open_buffered(&self.path(path), OpenMode::Create)?.write_at(at, bytes)
     }
 
+    /// Makes `bytes` the whole content of a file (made if missing), and does not flush it.
+    pub fn write_file(&self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
+        write_file(&self.path(path), bytes).map(drop)
+    }
+
     /// Replaces a file atomically and durably. After a crash the file has either the old content or
     /// the new content.
     pub fn replace(&self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
@@ -214,12 +233,7 @@ impl DataDir {
         replacement.push(REPLACEMENT_SUFFIX);
         let replacement = PathBuf::from(replacement);
         let write = || {
-            let file = File::open_buffered(&replacement, OpenMode::Create)?;
-            if file.size()? > 0 {
-                file.set_size(0)?;
-            }
-            file.write_at(0, bytes)?;
-            file.sync_all()?;
+            write_file(&replacement, bytes)?.sync_all()?;
             rename(&replacement, &path)
         };
         if let Err(error) = write() {
@@ -364,6 +378,15 @@ impl DataDir {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+fn write_file(path: &Path, bytes: &[u8]) -> io::Result<File> {
+    let file = File::open_buffered(path, OpenMode::Create)?;
+    if file.size()? > 0 {
+        file.set_size(0)?;
+    }
+    file.write_at(0, bytes)?;
+    Ok(file)
 }
 
 fn sync_dir(path: &Path) -> io::Result<()> {

@@ -4,6 +4,7 @@
 //! process runs to the end of its current event, sees only errors, and is then removed.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -64,6 +65,9 @@ pub(crate) struct Disk {
     pub(super) latency: Micros,
     /// A flush has failed while this process ran: flushing the volume reports that too.
     has_lost_writes: bool,
+    /// The files that have lost writes in a flush of the volume. As on Linux, the next flush of
+    /// such a file reports that again.
+    unreported_losses: BTreeSet<usize>,
     /// How many flushes of a file, a directory or the volume were asked for.
     pub(super) flushes: u64,
     /// Until then, no operation of a ring and no job of a helper ends.
@@ -117,6 +121,7 @@ impl Disk {
             latency: random.pick(&[50, 1000, 10_000]),
             random,
             has_lost_writes: false,
+            unreported_losses: BTreeSet::new(),
             flushes: 0,
             stalled_until: 0,
             frozen_until: 0,
@@ -140,6 +145,7 @@ impl Disk {
     pub(super) fn crash(&mut self, how: Crash) {
         self.planned_crash.set(None);
         self.has_lost_writes = false;
+        self.unreported_losses.clear();
         if how == Crash::PowerLoss {
             self.volume.lose_power(NameOrder::PerName, &mut self.random);
         }
@@ -311,8 +317,12 @@ impl Disk {
         self.flushes += 1;
         self.count_change()?;
         if self.inject(&[DiskFault::Flush]).is_err() {
-            for file in self.volume.files.iter_mut() {
+            for (index, file) in self.volume.files.iter_mut().enumerate() {
+                let changes = file.unflushed_count();
                 file.fail_flush(&mut self.random);
+                if file.unflushed_count() < changes {
+                    self.unreported_losses.insert(index);
+                }
             }
             self.has_lost_writes = true;
         }
@@ -405,7 +415,7 @@ impl Disk {
             self.has_lost_writes = true;
         })?;
         self.volume.files[file.index].flush();
-        Ok(())
+        if self.unreported_losses.remove(&file.index) { error(libc::EIO) } else { Ok(()) }
     }
 
     pub(crate) fn drop_clean_pages(&mut self, file: OpenFile) -> io::Result<()> {

@@ -37,7 +37,7 @@ pub use policy::{
     Bypass, Conditions, DeviceCache, FRAME_BYTES_MAX, HeldMemory, LogMut, LogTable, Placement,
     Policy, Route, Step, Usage, WriteMode,
 };
-pub use replay::{Contents, Leftover, Restored, restore, select};
+pub use replay::{Contents, Flush, Leftover, Restored, restore, select};
 
 use crate::ops::BLOCK_BYTES;
 

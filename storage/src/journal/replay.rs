@@ -96,7 +96,16 @@ pub fn select<'n>(
     missing.into_iter().collect()
 }
 
-/// Writes the [selected](select) `entries` of the log in `dir` into its segments, and flushes them.
+/// How the writes of a replay become durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flush {
+    /// [`restore`] flushes each segment that it has written.
+    EachFile,
+    /// The caller flushes the whole volume, before it removes or fences any entry.
+    Volume,
+}
+
+/// Writes the [selected](select) `entries` of the log in `dir` into its segments.
 ///
 /// # Errors
 /// The disk fails. The journal must be kept then, and the log must not be opened.
@@ -105,6 +114,7 @@ pub fn restore(
     dir: &Path,
     recovery_point: i64,
     mut entries: Vec<Entry<'_>>,
+    flush: Flush,
 ) -> Result<Restored, DiskError> {
     let files = disk.list(dir)?;
     let missing = select(&mut entries, files.iter().map(|it| it.name.as_str()), recovery_point);
@@ -123,7 +133,9 @@ pub fn restore(
                 joined.clear();
             }
         }
-        disk.sync(&path)?;
+        if flush == Flush::EachFile {
+            disk.sync(&path)?;
+        }
     }
     Ok(restored)
 }
@@ -150,7 +162,7 @@ impl Leftover {
     ) -> Result<(), DiskError> {
         let Some((Entry { topic, partition, .. }, _)) = self.0.first() else { return Ok(()) };
         let entries = self.0.iter().map(|(entry, bytes)| Entry { bytes, ..*entry }).collect();
-        match restore(disk, dir, recovery_point, entries) {
+        match restore(disk, dir, recovery_point, entries, Flush::EachFile) {
             // An operator may be repairing the file.
             Ok(it) if !it.missing.is_empty() => {
                 return Err(DiskError::new(DiskErrorKind::NotFound));

@@ -76,7 +76,7 @@ fn the_replay_touches_no_flushed_segment_and_creates_none() {
         let entries = [(0, 10, 0), (10, 13, 6), (10, 11, 1), (10, 12, 3), (20, 21, 0)];
         let entries = entries.map(|(base, end, position)| entry(base, end, position, b"ab"));
         assert_eq!(
-            restore(&mut disk, dir, recovery_point, entries.into()),
+            restore(&mut disk, dir, recovery_point, entries.into(), Flush::EachFile),
             Ok(Restored { bytes: 6, missing: vec![20] })
         );
         let found = [0, 10, 20].map(|base| disk.content(&path(base, "log")));

@@ -8,6 +8,7 @@ use super::open::remove_if_there;
 use super::{EPOCHS_NAME, Log};
 use crate::ops::{Disk, DiskError, Memory};
 use crate::segment::{Seal, file_name};
+use crate::tail::{block_ceil, block_floor};
 
 /// The maximum size in bytes of one write while closing.
 const CLOSE_WRITE_BYTES: u64 = 1 << 20;
@@ -45,6 +46,7 @@ impl<M: Memory> Log<M> {
     }
 
     /// Writes the batches of the open segment at `index` that are only in memory, without a flush.
+    /// It writes whole blocks, which the kernel need not read first, so zeros may follow the end.
     pub(super) fn write_batches(&self, disk: &mut dyn Disk, index: usize) -> Result<(), DiskError> {
         assert!(self.pending.is_empty(), "ops in flight are answered before a blocking operation");
         let segment = &self.segments[index];
@@ -54,9 +56,10 @@ impl<M: Memory> Log<M> {
             disk.write_at(&path, 0, &[])?; // Kafka has the file from the first moment
         }
         while at < segment.size {
+            at = block_floor(at);
             let bytes = (segment.size - at).min(CLOSE_WRITE_BYTES);
-            let mut piece = vec![0; bytes as usize];
-            segment.tail.gather(at, &mut piece);
+            let mut piece = vec![0; block_ceil(bytes) as usize];
+            segment.tail.gather(at, &mut piece[..bytes as usize]);
             disk.write_at(&path, at, &piece)?;
             at += bytes;
         }

@@ -9,6 +9,10 @@
 //! truncated, then the data is flushed, and then the indexes, leader epochs and snapshot are
 //! replaced. So the log can be opened again after a crash during opening, and the recovery point is
 //! valid once opening returns.
+//!
+//! A slowly written log usually [resumes](Outcome::may_resume) instead: it is flushed, and keeps
+//! its files and its old recovery point. Another crash then finds what it would have found if the
+//! log had never stopped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -49,7 +53,7 @@ pub struct RecoveryHint {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OpenReason {
     /// The process starts, or the log has failed. What the scan has checked gets a recovery point
-    /// at once, so that a crash loop never scans the same bytes twice.
+    /// at once, unless it is little, so that a crash loop never repeats a long scan.
     Recovery,
     /// A follower has cut the log, and producers may be waiting for it. The files of a recovery
     /// point cost eight flushes, so they are left to the next regular checkpoint.
@@ -314,8 +318,16 @@ impl<M: Memory> Log<M> {
         for (base_offset, position) in first.into_iter().chain(cut) {
             refuse_old_format(disk, dir.join(file_name(base_offset, "log")), position)?;
         }
-        outcome.make_cut(disk, &dir, &listing)?;
-        let (log, mut report) = Log::assemble(why, disk, dir, config, hint, topic_id, outcome)?;
+        let resumes = why == OpenReason::Recovery && outcome.may_resume(&config, hint);
+        outcome.make_cut(disk, &dir, &listing, if resumes { config.rescan_bytes } else { 0 })?;
+        let wants_checkpoint = why == OpenReason::Recovery && !resumes;
+        let (log, mut report) =
+            Log::assemble(wants_checkpoint, disk, dir, config, hint, topic_id, outcome)?;
+        if resumes {
+            // The zeros of thousands of logs would fill gigabytes of the page cache.
+            let path = log.dir.join(log.active().log_name());
+            at(&path, disk.forget(&path))?;
+        }
         let strays = |kind| listing.strays.iter().filter_map(move |name| parse_name(name, kind));
         let orphans = strays("index").filter(|base| (log.local_start..log.end).contains(base));
         let (suspect, mut compacted): (Vec<_>, Vec<_>) =
@@ -334,7 +346,7 @@ impl<M: Memory> Log<M> {
     }
 
     fn assemble(
-        why: OpenReason,
+        wants_checkpoint: bool,
         disk: &mut dyn Disk,
         dir: PathBuf,
         config: LogConfig,
@@ -384,7 +396,7 @@ impl<M: Memory> Log<M> {
         let report = outcome.report;
         // Recovery accepts a gap in the offsets only below a recovery point. And a compacted log
         // writes to its second segment only when it has a recovery point.
-        let is_checkpointed = why == OpenReason::Recovery
+        let is_checkpointed = wants_checkpoint
             || outcome.compacted_at.is_some()
             || (report.snapshot.is_none() && log.segments.len() > 1);
         if outcome.dirty {
@@ -394,7 +406,7 @@ impl<M: Memory> Log<M> {
             if is_checkpointed {
                 log.write_checkpoint(disk, outcome.epochs_changed)?
             } else {
-                log.postpone_checkpoint(report.snapshot, outcome.epochs_changed)
+                log.postpone_checkpoint(&report, outcome.epochs_changed)
             }
         }
         log.sort_snapshots(disk, &outcome.snapshots, is_checkpointed)?;
@@ -513,15 +525,15 @@ impl<M: Memory> Log<M> {
 
     /// Leaves the recovery point at the producer snapshot from which the scan began. The next
     /// checkpoint then writes the indexes, the leader epochs and a snapshot, as it would anyway.
-    fn postpone_checkpoint(&mut self, snapshot: Option<i64>, epochs_changed: bool) {
+    fn postpone_checkpoint(&mut self, report: &RecoveryReport, epochs_changed: bool) {
         let first = self.first_segment_offset();
-        self.checkpoints.recovery_point = snapshot.unwrap_or(first).clamp(first, self.end);
+        self.checkpoints.recovery_point = report.snapshot.unwrap_or(first).clamp(first, self.end);
         self.checkpoints.epochs_dirty |= epochs_changed;
-        let has_file = self.active().size > 0;
+        let size = self.active().size;
         let writer = self.writer_mut(self.segments.len() - 1);
-        writer.checkpointed = 0;
+        writer.checkpointed = size.saturating_sub(report.scanned_bytes);
         // The directory was flushed together with the cut.
-        writer.is_dir_entry_synced |= has_file;
+        writer.is_dir_entry_synced |= size > 0;
     }
 
     /// Writes the leader epochs and the producer snapshot of a recovery point at the log's end.

@@ -610,13 +610,32 @@ impl<'a> Attempt<'a> {
 }
 
 impl<C: Chunk> Outcome<C> {
-    /// Removes the invalid data, newest first, and flushes the scanned segments that remain.
+    /// Whether a crash has left the log as a running log has it: intact, with its recovery point in
+    /// the active segment, and with so little above that point that it needs no new one.
+    pub fn may_resume(&self, config: &LogConfig, hint: RecoveryHint) -> bool {
+        let Some(active) = self.segments.back() else { return false };
+        let report = &self.report;
+        let scanned_from = report.snapshot.unwrap_or(0);
+        let has_sound_checkpoint = report.snapshot == self.snapshots.last().copied()
+            && scanned_from >= hint.recovery_point.max(active.base_offset)
+            && (report.snapshot.is_none() || !report.epochs_rebuilt);
+        !hint.clean
+            && !report.is_loss()
+            && hint.log_start <= self.end
+            && has_sound_checkpoint
+            && report.scanned_bytes < config.rescan_bytes
+    }
+
+    /// Removes the invalid data, newest first, and flushes the scanned segments that remain. The
+    /// active segment keeps up to `kept_bytes_max` of preallocated space, if that has only zeros.
     pub fn make_cut(
         &self,
         disk: &mut dyn Disk,
         dir: &Path,
         listing: &Listing,
+        kept_bytes_max: u64,
     ) -> Result<(), OpenError> {
+        let active = self.segments.back().map(|segment| segment.file);
         for base in self.report.removed_segments.iter().rev() {
             for suffix in SEGMENT_SUFFIXES {
                 let path = dir.join(file_name(*base, suffix));
@@ -626,7 +645,9 @@ impl<C: Chunk> Outcome<C> {
         for segment in &self.segments {
             let path = dir.join(segment.log_name());
             let files = listing.segments.iter().find(|f| f.base_offset == segment.base_offset);
-            if files.is_some_and(|files| files.size > segment.size) {
+            let excess = files.map_or(0, |files| files.size.saturating_sub(segment.size));
+            let may_stay = Some(segment.file) == active && excess <= kept_bytes_max;
+            if excess > 0 && !(may_stay && has_only_zeros(disk, &path, segment.size, excess)?) {
                 at(&path, disk.truncate(&path, segment.size))?;
             }
             if self.dirty && self.scanned.contains(&segment.base_offset) {
@@ -638,6 +659,20 @@ impl<C: Chunk> Outcome<C> {
         }
         Ok(())
     }
+}
+
+/// Writes land in any order, so a crash can leave batches behind a range of zeros. They must not
+/// stay, or a later recovery could take them for the continuation of newer batches.
+fn has_only_zeros(
+    disk: &mut dyn Disk,
+    path: &Path,
+    from: u64,
+    count: u64,
+) -> Result<bool, OpenError> {
+    let mut bytes = vec![0; count as usize];
+    at(path, disk.read_at(path, from, &mut bytes))?;
+    // Unlike a search, this compiles to vector instructions.
+    Ok(bytes.iter().fold(0, |bits, byte| bits | byte) == 0)
 }
 
 /// If older segments were deleted, returns the first base offset that has a producer snapshot. Such

@@ -10,11 +10,14 @@ use std::path::Path;
 use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 
 use crate::ops::{Disk, DiskError};
-use crate::tail::block_floor;
+use crate::tail::{block_ceil, block_floor};
 use crate::transaction::{MARKER_BYTES_MAX, Marker};
 
 /// The size in bytes of the scan's buffer, and so of its largest read.
 const SCAN_BYTES: usize = 1 << 20;
+/// The size in bytes of a scan's first read. Each further read is twice as large, so a short scan
+/// reads little of the preallocated space behind the batches.
+const FIRST_READ_BYTES: usize = 64 << 10;
 /// The byte position in a batch at which the CRC's coverage begins, right after the CRC field.
 const CRC_FROM: usize = 21;
 
@@ -243,7 +246,9 @@ impl<'a> Scanner<'a> {
         let held = self.start + self.buffer.len() as u64;
         if self.buffer.is_empty() || position < self.start || position + wanted as u64 > held {
             let start = block_floor(position);
-            let bytes = (size - start).min(SCAN_BYTES as u64) as usize;
+            let needed = (block_ceil(position + wanted as u64) - start) as usize;
+            let step = needed.max(2 * self.buffer.len()).clamp(FIRST_READ_BYTES, SCAN_BYTES);
+            let bytes = (size - start).min(step as u64) as usize;
             if self.buffer.len() < bytes {
                 self.buffer = vec![0; bytes];
             }

@@ -52,6 +52,7 @@ fn config() -> LogConfig {
         segment_bytes: 1 << 20,
         allocate_bytes: 256 << 10,
         allocate_first_bytes: 256 << 10,
+        rescan_bytes: 0,
         gather_bytes: 16 << 10,
         snapshot_slice: 2,
         write_bytes_max: 64 << 10,

@@ -20,6 +20,7 @@ use ringlog_net::connections::Connections;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_storage::producer::ProducerHistory;
 
+use crate::context::logs::Hosted;
 use crate::memory::congestion::Congestion;
 
 /// The state of the process.
@@ -56,8 +57,8 @@ pub struct Shared {
     pub taken_producer_ids: BTreeSet<i64>,
     /// The share sessions. A connection keeps its session, and uses it without the table's lock.
     pub share_sessions: Sessions,
-    /// The closed logs that each shard hands over when it stops.
-    pub closed: Mutex<Vec<Vec<ClosedLog>>>,
+    /// The logs that each shard hands over when it stops.
+    pub stopped: Mutex<Vec<StoppedShard>>,
 }
 
 impl Shared {
@@ -110,6 +111,13 @@ impl SharedTier {
     pub fn set_generation(&self, generation: Option<u32>) {
         self.generation.store(generation.unwrap_or(0), Ordering::Relaxed);
     }
+}
+
+/// The logs of a shard that has stopped.
+pub struct StoppedShard {
+    /// The logs that are still to be closed. They have no operation in flight.
+    pub(crate) open: Vec<Hosted>,
+    pub(crate) unopened: Vec<ClosedLog>,
 }
 
 /// One log that was closed, or could not be.

@@ -1,66 +1,108 @@
-//! A blocking disk implementation for closing a shard's logs. Closing 10,000 logs with 6 flushes
-//! each would take minutes, so the volume is flushed as a whole instead.
+//! Closes the logs of a stopped broker. Closing 10,000 logs with 6 flushes each would take minutes,
+//! so all logs of a directory take each step together, and the volume is flushed between the steps:
 //!
-//! Invariant: a file is renamed into place only when it, and all data that it describes, is
-//! durable.
+//! 1. Write and trim the segments, and write the new small files under temporary names.
+//! 2. Put the indexes and the leader epochs in place.
+//! 3. Put the producer snapshots in place. Recovery starts from them, and trusts the files of 2.
+//! 4. Remove the old snapshots. They are still valid if a power cut brings them back.
+//!
+//! The journals are removed, and the recovery points move, only afterwards. So a power cut at any
+//! point leads to a replay, and to a scan from the old recovery point.
+//!
+//! Invariant: a file is put in place only when all data that it describes is durable, and it is
+//! renamed only when it is durable itself.
+//!
+//! Replacing a file costs several times as much as overwriting it. So a file that has not changed
+//! stays, and a small index that has only grown is overwritten. A power cut can tear that write,
+//! but the entries below the old recovery point get the bytes that they had. Recovery uses no other
+//! entry, and rebuilds an index that does not decode.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use ringlog_dirs::blocking::{BlockingDisk, disk_error, partition_dir};
-use ringlog_dirs::log_dirs::LogDir;
+use ringlog_dirs::log_dirs::{LogDir, LogDirs};
 use ringlog_partition::datadir::PartitionEnd;
-use ringlog_shard::fs::{DataDir, REPLACEMENT_SUFFIX, Volume};
+use ringlog_shard::fs::{DataDir, REPLACEMENT_SUFFIX};
+use ringlog_shard::threads;
+use ringlog_storage::index::TIME_ENTRY_BYTES;
 use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind};
 
 use crate::context::logs::Hosted;
-use crate::context::shared::ClosedLog;
+use crate::context::shared::{ClosedLog, StoppedShard};
 
-/// A disk that defers flushes. Its changes are durable only once [`ClosingDisk::finish`] succeeds.
+/// How many logs of a directory are closed at a time. A thread may wait for the disk whenever it
+/// frees a block.
+const THREADS: usize = 16;
+/// The largest index that is overwritten, in bytes. If it is torn, recovery scans its whole
+/// segment, which has about 32 MiB if its batches are small.
+const OVERWRITE_BYTES_MAX: usize = 64 << 10;
+
+/// The steps that each follow a flush of the volume.
+const STEPS: [Step; 3] =
+    [ClosingDisk::place_indexes, ClosingDisk::place_snapshots, ClosingDisk::remove_old_files];
+
+type Step = fn(&mut ClosingDisk) -> Result<(), DiskError>;
+
+/// The disk through which one log is closed. It leaves a part of the work to the [`STEPS`].
 struct ClosingDisk {
     disk: BlockingDisk,
-    volume: Arc<Volume>,
+    /// Whether the flush of the volume can stand for the flush of a segment.
+    trusts_volume: bool,
     replaced: Vec<PathBuf>,
+    overwritten: Vec<(PathBuf, Vec<u8>)>,
     removed: Vec<PathBuf>,
-    /// Whether no operation has been requested yet.
-    is_untouched: bool,
+    /// Whether the log has asked for anything to be durable.
+    needs_flush: bool,
 }
 
 impl ClosingDisk {
-    /// Starts closing. Write-back errors since the volume was opened are reported at the end.
-    pub fn new(data: DataDir, volume: Arc<Volume>) -> ClosingDisk {
-        let disk = BlockingDisk(data);
-        let replaced = Vec::new();
-        let removed = Vec::new();
-        ClosingDisk { disk, volume, replaced, removed, is_untouched: true }
+    fn new(data: DataDir, trusts_volume: bool) -> ClosingDisk {
+        ClosingDisk {
+            disk: BlockingDisk(data),
+            trusts_volume,
+            replaced: Vec::new(),
+            overwritten: Vec::new(),
+            removed: Vec::new(),
+            needs_flush: false,
+        }
     }
 
-    /// Makes all deferred changes durable.
-    pub fn finish(mut self) -> Result<(), DiskError> {
-        if self.is_untouched {
-            return Ok(());
+    fn place_indexes(&mut self) -> Result<(), DiskError> {
+        for (path, bytes) in &self.overwritten {
+            self.disk.write_at(path, 0, bytes)?;
         }
-        self.volume.sync().map_err(|error| disk_error(&error))?;
-        // Recovery starts from a producer snapshot, so the indexes must be in place before the
-        // snapshot.
-        let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "snapshot");
-        let replaced = std::mem::take(&mut self.replaced);
-        let (snapshots, others): (Vec<_>, Vec<_>) = replaced.into_iter().partition(is_snapshot);
-        for paths in [others, snapshots] {
-            for path in &paths {
-                self.disk.rename(&replacement(path), path)?;
-            }
-            self.volume.sync().map_err(|error| disk_error(&error))?;
-        }
-        // These files are still valid if a crash undoes their removal.
-        for path in &self.removed {
-            match self.disk.remove(path) {
-                Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
-        Ok(())
+        let mut paths = self.replaced.iter().filter(|path| suffix(path) != Some("snapshot"));
+        paths.try_for_each(|path| self.disk.rename(&replacement(path), path))
     }
+
+    fn place_snapshots(&mut self) -> Result<(), DiskError> {
+        let mut paths = self.replaced.iter().filter(|path| suffix(path) == Some("snapshot"));
+        paths.try_for_each(|path| self.disk.rename(&replacement(path), path))
+    }
+
+    fn remove_old_files(&mut self) -> Result<(), DiskError> {
+        self.removed.iter().try_for_each(|path| match self.disk.remove(path) {
+            Err(error) if error.kind == DiskErrorKind::NotFound => Ok(()),
+            removed => removed,
+        })
+    }
+}
+
+fn suffix(path: &Path) -> Option<&str> {
+    path.extension()?.to_str()
+}
+
+/// Whether the file is a small index whose `new` content only adds entries to the `old` one.
+fn may_overwrite(path: &Path, old: &[u8], new: &[u8]) -> bool {
+    let kept_bytes = match suffix(path) {
+        Some("index") => Some(old.len()),
+        // The entry that the last stop has added is dropped when the log is opened. An empty file
+        // is replaced, because the zeros of a torn write would pass for a first entry.
+        Some("timeindex") => old.len().checked_sub(TIME_ENTRY_BYTES),
+        _ => None,
+    };
+    (old.len()..=OVERWRITE_BYTES_MAX).contains(&new.len())
+        && kept_bytes.is_some_and(|count| new.starts_with(&old[..count]))
 }
 
 fn replacement(path: &Path) -> PathBuf {
@@ -83,13 +125,12 @@ impl Disk for ClosingDisk {
     }
 
     fn write_at(&mut self, path: &Path, at: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        self.is_untouched = false;
         self.disk.write_at(path, at, bytes)
     }
 
-    fn sync(&mut self, _path: &Path) -> Result<(), DiskError> {
-        self.is_untouched = false;
-        Ok(())
+    fn sync(&mut self, path: &Path) -> Result<(), DiskError> {
+        self.needs_flush = true;
+        if self.trusts_volume { Ok(()) } else { self.disk.sync(path) }
     }
 
     fn truncate(&mut self, path: &Path, size: u64) -> Result<(), DiskError> {
@@ -97,11 +138,20 @@ impl Disk for ClosingDisk {
     }
 
     fn replace(&mut self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-        self.is_untouched = false;
-        let replacement = replacement(path);
-        self.disk.write_at(&replacement, 0, bytes)?;
-        self.disk.truncate(&replacement, bytes.len() as u64)?;
-        self.replaced.push(path.to_owned());
+        self.needs_flush = true;
+        match self.disk.read_file(path) {
+            // Also if nothing is added: after a failed flush, only the page cache may have it.
+            Ok(old) if may_overwrite(path, &old, bytes) => {
+                self.overwritten.push((path.to_owned(), bytes.to_vec()));
+            }
+            Ok(old) if old == bytes => {}
+            _ => {
+                self.disk.0.write_file(replacement(path), bytes).map_err(|it| disk_error(&it))?;
+                // A log that has just rolled asks for the same snapshot twice.
+                self.replaced.retain(|earlier| earlier != path);
+                self.replaced.push(path.to_owned());
+            }
+        }
         Ok(())
     }
 
@@ -110,7 +160,6 @@ impl Disk for ClosingDisk {
     }
 
     fn remove(&mut self, path: &Path) -> Result<(), DiskError> {
-        self.is_untouched = false;
         self.disk.size(path)?;
         self.removed.push(path.to_owned());
         Ok(())
@@ -121,54 +170,78 @@ impl Disk for ClosingDisk {
     }
 
     fn sync_dir(&mut self, _dir: &Path) -> Result<(), DiskError> {
+        self.needs_flush = true;
         Ok(())
     }
 }
 
-/// Closes the logs of one directory, with a few flushes of the volume shared among all of them.
-pub fn close_logs(dir: &LogDir, logs: Vec<Hosted>) -> Vec<ClosedLog> {
-    dir.space.release_if_short();
-    let mut disk = ClosingDisk::new(dir.data.clone(), dir.volume.clone());
-    let mut closed = Vec::with_capacity(logs.len());
-    for hosted in logs {
-        let high_watermark = hosted.partition.high_watermark();
-        let topic = hosted.partition.topic.name.to_string();
-        let log = hosted.partition.log;
-        let recovery_point = log.recovery_point();
-        let end = PartitionEnd {
-            topic,
-            partition: hosted.topic_partition.index,
-            high_watermark,
-            flushed: log.end_offset(),
-            log_start: log.log_start_offset(),
-            implied_start: log.implied_start_offset(),
-            cleaner_offset: log.cleaner_offset(),
-        };
-        let history = log.producer_history();
-        let needs_journal = log.needs_journal();
-        let outcome = ClosedLog {
-            topic_partition: hosted.topic_partition,
-            end,
+/// A log on its way through the steps.
+struct Closing {
+    disk: ClosingDisk,
+    /// The log as it is reported if all steps succeed, except for its need of a journal.
+    log: ClosedLog,
+    old_recovery_point: i64,
+    result: Result<(), DiskError>,
+}
+
+impl Closing {
+    /// Takes the first step.
+    fn begin(mut hosted: Hosted, mut disk: ClosingDisk) -> Closing {
+        let (topic_partition, end) = hosted.report_offsets();
+        let open = hosted.partition.log;
+        let old_recovery_point = open.recovery_point();
+        let log = ClosedLog {
+            topic_partition,
+            end: PartitionEnd { flushed: open.end_offset(), ..end },
             clean: true,
-            needs_journal,
-            history,
+            needs_journal: open.needs_journal(),
+            history: open.producer_history(),
         };
-        closed.push((outcome, recovery_point, log.close(&mut disk)));
+        let result = open.close(&mut disk);
+        Closing { disk, log, old_recovery_point, result }
     }
-    let finished = disk.finish();
-    let told = closed.into_iter().map(|(mut outcome, recovery_point, closing)| {
-        let end = &mut outcome.end;
-        let closing = closing.and(finished);
-        if let Err(error) = &closing {
-            let dir = partition_dir(&end.topic, end.partition);
-            tracing::error!(partition = dir, %error, "the log could not be closed cleanly");
-            end.high_watermark = end.high_watermark.min(recovery_point);
-            end.flushed = recovery_point;
+
+    fn end(self) -> ClosedLog {
+        let Closing { mut log, old_recovery_point, result, .. } = self;
+        let Err(error) = result else { return ClosedLog { needs_journal: false, ..log } };
+        let partition = partition_dir(&log.end.topic, log.end.partition);
+        tracing::error!(partition, %error, "the log could not be closed cleanly");
+        log.end.high_watermark = log.end.high_watermark.min(old_recovery_point);
+        log.end.flushed = old_recovery_point;
+        ClosedLog { clean: false, ..log }
+    }
+}
+
+/// Closes the logs that the `shards` have left. It blocks, and starts threads, so the calling
+/// thread should not be pinned.
+pub fn close_logs(dirs: &LogDirs, shards: Vec<StoppedShard>) -> Vec<ClosedLog> {
+    let mut closed = Vec::new();
+    let mut by_dir: Vec<_> = dirs.open.iter().map(|dir| (dir, Vec::new())).collect();
+    for StoppedShard { open, unopened } in shards {
+        closed.extend(unopened);
+        for hosted in open {
+            by_dir[hosted.dir.index()].1.push(hosted);
         }
-        let needs_journal = outcome.needs_journal && closing.is_err();
-        ClosedLog { clean: closing.is_ok(), needs_journal, ..outcome }
-    });
-    told.collect()
+    }
+    let of_dirs = threads::map(by_dir.len(), by_dir, |(dir, logs)| close_dir(dir, logs));
+    closed.extend(of_dirs.into_iter().flatten());
+    closed
+}
+
+fn close_dir(dir: &LogDir, logs: Vec<Hosted>) -> Vec<ClosedLog> {
+    dir.space.release_if_short();
+    let trusts_volume = dir.volume.is_sync_reliable();
+    let begin = |hosted| Closing::begin(hosted, ClosingDisk::new(dir.data.clone(), trusts_volume));
+    let mut logs = threads::map(THREADS, logs, begin);
+    if logs.iter().any(|log| log.disk.needs_flush) {
+        for step in STEPS {
+            let flushed = dir.volume.sync().map_err(|error| disk_error(&error));
+            threads::map(THREADS, logs.iter_mut().collect(), |log: &mut Closing| {
+                log.result = log.result.and(flushed).and_then(|()| step(&mut log.disk));
+            });
+        }
+    }
+    logs.into_iter().map(Closing::end).collect()
 }
 
 #[cfg(test)]
@@ -185,8 +258,7 @@ mod tests {
     fn ask(data: &DataDir) -> ClosingDisk {
         data.replace("5.snapshot", b"before").expect("written");
         data.replace("4.snapshot", b"old").expect("written");
-        let volume = Arc::new(data.volume().expect("a volume"));
-        let mut disk = ClosingDisk::new(data.clone(), volume);
+        let mut disk = ClosingDisk::new(data.clone(), true);
         disk.replace(Path::new("5.snapshot"), b"after").expect("asked");
         disk.remove(Path::new("4.snapshot")).expect("asked");
         assert!(disk.remove(Path::new("3.snapshot")).is_err(), "there is none");
@@ -201,10 +273,35 @@ mod tests {
     #[test]
     fn what_a_stop_asks_for_is_there_when_all_of_it_is() {
         let data = folder("whole");
-        let disk = ask(&data);
+        let mut disk = ask(&data);
         assert_eq!(found(&data).1, b"before", "nothing has its name yet");
-        disk.finish().expect("flushed");
+        STEPS.iter().try_for_each(|step| step(&mut disk)).expect("finished");
         assert_eq!(found(&data), (vec!["5.snapshot".to_owned()], b"after".to_vec()));
+        std::fs::remove_dir_all(data.root()).expect("removed");
+    }
+
+    #[test]
+    fn only_files_that_have_changed_and_are_no_grown_index_are_replaced() {
+        let data = folder("kept");
+        for (name, old, new, replacements) in [
+            ("leader-epoch-checkpoint", "same", "same", 0),
+            ("leader-epoch-checkpoint", "same", "same and more", 1),
+            ("0.index", "entry 1.", "entry 1.entry 2.", 0),
+            ("0.index", "entry 1.", "entry 2.entry 3.", 1),
+            ("0.timeindex", "first entry.of the stop.", "first entry.later entry.", 0),
+            ("0.timeindex", "first entry.of the stop.", "first entry.", 1),
+            ("0.timeindex", "", "first entry.", 1),
+        ] {
+            data.write_file(name, old.as_bytes()).expect("written");
+            let mut disk = ClosingDisk::new(data.clone(), true);
+            for _ in 0..2 {
+                disk.replace(name.as_ref(), new.as_bytes()).expect("asked");
+            }
+            assert_eq!(disk.replaced.len(), replacements, "{name}: {new}");
+            assert_eq!(data.read_file(name).expect("read"), old.as_bytes());
+            disk.place_indexes().expect("placed");
+            assert_eq!(data.read_file(name).expect("read"), new.as_bytes());
+        }
         std::fs::remove_dir_all(data.root()).expect("removed");
     }
 

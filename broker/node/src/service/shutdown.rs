@@ -1,5 +1,5 @@
 //! The clean shutdown of a shard. It stops taking requests, answers those in flight, and then
-//! closes the logs.
+//! hands over its logs to be [closed](crate::logs::closing).
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use ringlog_partition::slab::LogKey;
 use crate::clients::Clients;
 use crate::context::Context;
 use crate::context::logs::Hosted;
-use crate::logs::closing::close_logs;
+use crate::context::shared::StoppedShard;
 use crate::message::ShardMessage;
 use crate::parts::Parts;
 
@@ -60,8 +60,7 @@ impl Shutdown {
         }
     }
 
-    /// Once nothing is in flight, closes every log, records the result in the shared state, and
-    /// stops the shard.
+    /// Once nothing is in flight, puts every log into the shared state, and stops the shard.
     pub fn try_to_finish(&mut self, cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
         let busy = |log_key: LogKey| {
             let writes = |it: &Hosted| it.waits_to_write.contains(&true) || it.is_being_rescued;
@@ -89,13 +88,11 @@ impl Shutdown {
             return;
         }
         self.is_done = true;
-        let mut closed = parts.lifecycle.unopened_logs(cx);
-        for (dir, log_dir) in DirIndex::enumerate(&cx.shared.dirs.open) {
-            let log_keys: Vec<_> = cx.logs.keys().filter(|it| cx.logs.dir_of(*it) == dir).collect();
-            let logs = log_keys.into_iter().filter_map(|log_key| cx.logs.remove(log_key)).collect();
-            closed.extend(close_logs(log_dir, logs));
-        }
-        cx.shared.closed.lock().expect("no shard panics while it holds this").push(closed);
+        let unopened = parts.lifecycle.unopened_logs(cx);
+        let log_keys: Vec<_> = cx.logs.keys().collect();
+        let open = log_keys.into_iter().filter_map(|log_key| cx.logs.remove(log_key)).collect();
+        let stopped = StoppedShard { open, unopened };
+        cx.shared.stopped.lock().expect("no shard panics while it holds this").push(stopped);
         cx.core.stop();
     }
 }

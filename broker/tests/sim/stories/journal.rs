@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringlog_shard::sim::{self, Crash, DiskFault};
+use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
 use ringlog_storage::journal::{DIR, LIST};
 
 use super::health::{assert_logged, assert_problems, tell_with_log};
@@ -229,5 +230,52 @@ fn slow_partitions_cost_few_flushes_and_survive_a_kill() {
         assert!((1..PARTITIONS / 4).contains(&flushes), "{flushes} flushes");
         story.kill(1);
         assert_eq!(start_and_consume(&story).await, VALUES);
+    });
+}
+
+#[test]
+fn the_flushes_of_a_recovery_and_of_a_stop_do_not_grow_with_the_partitions() {
+    const PARTITIONS: u64 = 300;
+    tell(ALONE, async |story| {
+        let machine = story.broker(1).machine;
+        story.create_topic("orders", PARTITIONS as _, &[1], &[]).await;
+        story.produce("orders", VALUES[0]).await;
+        let before = machine.flushes();
+        story.kill(1);
+        story.start(1).await;
+        // The journal is gone, so the recovery must have made its records durable.
+        story.broker(1).crash(Crash::PowerLoss);
+        story.start(1).await;
+        story.produce("orders", VALUES[1]).await;
+        story.stop(1).await;
+        let flushes = machine.flushes() - before;
+        assert!(flushes < PARTITIONS / 2, "{flushes} flushes");
+        story.broker(1).crash(Crash::PowerLoss);
+        for index in 0..PARTITIONS {
+            assert_eq!(story.stored(1, &format!("orders-{index}")), VALUES[..2]);
+        }
+    });
+}
+
+#[test]
+fn a_power_cut_at_any_step_of_a_stop_loses_nothing() {
+    tell(ALONE, async |story| {
+        let broker = story.broker(1);
+        let settings = [("ringlog.durability", "synced"), ("index.interval.bytes", "1")];
+        story.create_topic("orders", 1, &[1], &settings).await;
+        let mut values = Vec::new();
+        for operations in 1.. {
+            for value in VALUES {
+                story.produce("orders", value).await;
+                values.push(value);
+            }
+            broker.machine.crash_after(operations, Crash::PowerLoss);
+            story.stop(1).await;
+            let is_through = broker.copy_files().contains_key(CLEAN_SHUTDOWN);
+            assert_eq!(start_and_consume(&story).await, values, "step {operations}");
+            if is_through {
+                break;
+            }
+        }
     });
 }

@@ -211,7 +211,8 @@ impl<T: LogTable> Policy<T> {
         let overdue = self.room.head().saturating_sub(self.room.size() / OVERDUE_SHARE);
         self.room.release(logs);
         self.room.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
-        self.closed = drain.or_else(|| self.lasting_setback(now));
+        let stop = conditions.is_stopping.then_some(Bypass::Stopping);
+        self.closed = stop.or(drain).or_else(|| self.lasting_setback(now));
         if self.closed.is_none()
             && self.room.tail() < overdue
             && self.next_search.is_none_or(|at| at <= now)

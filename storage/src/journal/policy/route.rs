@@ -20,7 +20,7 @@ pub enum Route {
 pub enum Bypass {
     /// The journal is turned off, could not be created, or has not begun its first turn.
     NoJournal,
-    /// The broker stops, and removes its journals once the segments have all records.
+    /// The broker stops. Closing the logs writes the records that the journals already have.
     Stopping,
     /// A closed log has records only in a journal. No pin keeps them from being overwritten.
     StrandedLog,
@@ -88,9 +88,7 @@ impl Conditions {
     pub(super) fn reason_to_drain(&self, journal_bytes: u64) -> Option<Bypass> {
         // The files of all journals may still have to grow to their full size.
         let growth_bytes = Kind::ALL.len() as u64 * journal_bytes * self.shards;
-        if self.is_stopping {
-            Some(Bypass::Stopping)
-        } else if self.has_stranded_logs {
+        if self.has_stranded_logs {
             Some(Bypass::StrandedLog)
         } else if self.spare_disk_bytes <= growth_bytes {
             Some(Bypass::DiskNearlyFull)

@@ -268,7 +268,6 @@ fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flu
 fn bad_conditions_close_and_empty_the_journal() {
     let excess = HeldMemory { held_bytes: 51, ..HALF_HELD };
     for (conditions, reason) in [
-        (Conditions { is_stopping: true, ..TOLERABLE }, Bypass::Stopping),
         (Conditions { has_stranded_logs: true, ..TOLERABLE }, Bypass::StrandedLog),
         (Conditions { spare_disk_bytes: 6 * SIZE, ..TOLERABLE }, Bypass::DiskNearlyFull),
         (Conditions { is_short_of_memory: true, ..TOLERABLE }, Bypass::NoMemory),
@@ -284,6 +283,17 @@ fn bad_conditions_close_and_empty_the_journal() {
         bench.turn(Duration::ZERO);
         assert_eq!(bench.route(0), Route::Journal);
     }
+}
+
+#[test]
+fn a_stop_closes_the_journal_and_leaves_its_records_to_the_closing_of_the_logs() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    bench.journal(0, 200);
+    let conditions = Conditions { is_stopping: true, ..TOLERABLE };
+    bench.policy.begin_turn(bench.now, &mut bench.logs, &conditions);
+    assert_eq!(bench.route(0), Route::Journal);
+    assert!(bench.writers().is_empty());
+    assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::Stopping));
 }
 
 #[test]

@@ -126,6 +126,25 @@ fn a_crash_keeps_what_was_written_and_cuts_the_rest() {
 }
 
 #[test]
+fn a_short_scan_changes_no_file_unless_something_lies_behind_the_end() {
+    let config = LogConfig { rescan_bytes: 256 << 10, ..config() };
+    let mut bench = Bench::new(config.clone());
+    bench.append(5, 1000);
+    bench.settle();
+    let files = bench.files();
+    bench.log = None;
+    bench.open(config.clone(), CRASHED).expect("opens");
+    assert_eq!(bench.files(), files);
+    assert_eq!((bench.log().recovery_point(), bench.log().end_offset()), (0, 5));
+
+    bench.disk.write_at(&path(LOG), 200_000, b"a write that has overtaken another").unwrap();
+    bench.log = None;
+    bench.open(config, CRASHED).expect("opens");
+    let size = bench.log().size_bytes();
+    assert_eq!(bench.disk.size(&path(LOG)), Ok(size));
+}
+
+#[test]
 fn a_bad_batch_ends_the_log_and_is_reported() {
     let mut bench = Bench::new(config());
     bench.append(50, 1000);

@@ -45,6 +45,7 @@ impl World {
         let mut disk = SimDisk::new(seed ^ 0xD15C);
         let config = LogConfig {
             segment_bytes: 4096,
+            rescan_bytes: random.pick(&[0, 256 << 10]),
             snapshot_slice: 2,
             segment_ms: random.pick(&[60, 200, 1 << 40]),
             index_interval_bytes: random.pick(&[0, 300]),

@@ -394,6 +394,7 @@ fn draw_config(random: &mut Random) -> LogConfig {
         inflight_writes_max: random.pick(&[2, 3, 4, 6]),
         write_bytes_max: random.pick(&[4096, 8192, 16 << 10, 1 << 20]),
         gather_bytes: random.pick(&[4096, 16 << 10]),
+        rescan_bytes: random.pick(&[0, 8192, 256 << 10]),
         snapshot_slice: 2,
         flush_alone_bytes: random.pick(&[1, 4096, 16 << 10]),
         segment_jitter_ms: random.pick(&[0, 400]),
