@@ -571,8 +571,8 @@ impl<M> Core<M> {
         }
     }
 
-    /// Hands new output to the ring.
-    pub(crate) fn flush_output(&mut self) {
+    /// Hands new output to the ring, at the end of a turn that has `received` this many bytes.
+    pub(crate) fn flush_output(&mut self, received: usize) {
         let mut dirty = std::mem::take(&mut self.deferred.dirty);
         for conn in dirty.drain(..) {
             let Some(found) = self.conns.get_mut(conn) else { continue };
@@ -582,7 +582,7 @@ impl<M> Core<M> {
                 continue;
             }
             if let Some(tls) = &mut found.tls {
-                match tls.seal(&mut found.output, &mut self.spares) {
+                match tls.seal(&mut found.output, &mut self.spares, received) {
                     Ok(Some(batch)) => {
                         found.sending = batch.bytes();
                         self.ring.send(Conns::key(conn), found.descriptor(), batch, false);

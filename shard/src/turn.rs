@@ -54,6 +54,8 @@ pub(crate) struct Shard<S: Service> {
     refused: u64,
     refusal_logged: Option<Instant>,
     meter: Meter,
+    /// The bytes that all connections have received in this turn.
+    received_bytes: usize,
 }
 
 impl<S: Service> Shard<S> {
@@ -68,6 +70,7 @@ impl<S: Service> Shard<S> {
             resume_accept_at: None,
             refused: 0,
             refusal_logged: None,
+            received_bytes: 0,
         }
     }
 
@@ -108,7 +111,7 @@ impl<S: Service> Shard<S> {
         self.service.turn_end(&mut self.core);
         self.core.run_handshakes();
         self.core.stop_paused();
-        self.core.flush_output();
+        self.core.flush_output(std::mem::take(&mut self.received_bytes));
         self.core.rearm_starved();
         let Core { bus, ring, counts, sockets_to_close, .. } = &mut self.core;
         bus.wake_receivers(|descriptor| {
@@ -254,6 +257,7 @@ impl<S: Service> Shard<S> {
         match result {
             Ok(Some(buffer)) => {
                 found.starved_since = None;
+                self.received_bytes += buffer.len();
                 if has_tls {
                     secure::received(self, conn, &buffer);
                 } else {
@@ -280,7 +284,10 @@ impl<S: Service> Shard<S> {
         match result {
             _ if found.phase != Phase::Open => {}
             Ok(0) => self.core.end(conn, CloseReason::Peer),
-            Ok(_) => self.service.landed(&mut self.core, conn, landing),
+            Ok(bytes) => {
+                self.received_bytes += bytes;
+                self.service.landed(&mut self.core, conn, landing);
+            }
             Err(error) => {
                 found.landing = Some(landing);
                 self.receive_failed(conn, &error);

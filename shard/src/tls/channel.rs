@@ -12,9 +12,12 @@ use super::server::ServerTls;
 use crate::output::{Output, Spares};
 use crate::uring::SendBatch;
 
-/// The most plaintext, in bytes, that is encrypted for one send. It takes about 50 µs, for which
-/// the shard's other connections wait.
-const BATCH_BYTES: usize = 128 << 10;
+/// The least and the most plaintext, in bytes, that one send may take. The least takes about 50 µs
+/// to encrypt, for which the shard's other connections wait.
+const BATCH_BYTES_MIN: usize = 128 << 10;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The plaintext that is encrypted at a time. Its copies stay in the CPU's cache.
+const STEP_BYTES: usize = 32 << 10;
 /// The size of a record's header. Its last 2 bytes are the length of the rest.
 const HEADER_BYTES: usize = 5;
 
@@ -110,26 +113,31 @@ impl Channel {
     /// Encrypts the front of `output`, and returns it with the records of TLS itself. `None` means
     /// that nothing can be sent now.
     ///
+    /// A connection has one send in a turn. So that a reader can keep up with all writers, the send
+    /// takes as many bytes as the shard has `received` in this turn.
+    ///
     /// # Errors
     /// The session can encrypt no more.
     pub(crate) fn seal(
         &mut self,
         output: &mut Output,
         spares: &mut Spares,
+        received: usize,
     ) -> Result<Option<Box<SendBatch>>, &'static str> {
         const EXHAUSTED: &str = "the connection's keys are used up";
         let Some(session) = &mut self.session else { return Ok(None) };
-        if matches!(self.stage, Stage::Established | Stage::Closing) && output.bytes() > 0 {
-            let written = session.writer().write_vectored(&output.front(BATCH_BYTES));
+        let bytes_max = received.clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX);
+        let is_open = matches!(self.stage, Stage::Established | Stage::Closing);
+        while is_open && output.bytes() > 0 && self.sealed.bytes() < bytes_max {
+            let written = session.writer().write_vectored(&output.front(STEP_BYTES));
             output.advance(written.ok().filter(|bytes| *bytes > 0).ok_or(EXHAUSTED)?, spares);
+            Sink(&mut self.sealed, spares).drain(session);
         }
         if self.stage == Stage::Closing && output.bytes() == 0 {
             session.send_close_notify();
             self.stage = Stage::Closed;
         }
-        while session.wants_write() {
-            session.write_tls(&mut Sink(&mut self.sealed, spares)).expect("a sink takes all");
-        }
+        Sink(&mut self.sealed, spares).drain(session);
         Ok(self.sealed.take(spares))
     }
 }
@@ -141,6 +149,15 @@ impl std::fmt::Debug for Channel {
 }
 
 struct Sink<'a>(&'a mut Output, &'a mut Spares);
+
+impl Sink<'_> {
+    /// Takes the records that `session` has ready.
+    fn drain(&mut self, session: &mut Connection) {
+        while session.wants_write() {
+            session.write_tls(self).expect("a sink takes all");
+        }
+    }
+}
 
 impl Write for Sink<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

@@ -8,8 +8,8 @@ use io_uring::{opcode, squeue};
 
 use crate::buf::Slice;
 
-/// The maximum number of pieces (iovecs) in one send.
-pub const PIECES_MAX: usize = 128;
+/// The maximum number of pieces (iovecs) in one send, which is the limit of Linux.
+pub const PIECES_MAX: usize = 1024;
 /// A send takes no further pieces once it has this many bytes. Until a send completes, the shard
 /// neither sees the reader's progress nor frees the memory of the sent bytes.
 pub const SEND_BYTES: usize = 2 << 20;
@@ -234,11 +234,12 @@ mod tests {
 
     #[test]
     fn more_pieces_than_fit_stay_behind() {
-        let mut from: Vec<_> = (0..200).map(|n| OutPiece::Bytes(vec![n])).collect();
+        let mut from: Vec<_> =
+            (0..1100_usize).map(|n| OutPiece::Bytes(n.to_be_bytes().into())).collect();
         let mut batch = SendBatch::default();
         batch.fill(&mut from);
-        assert_eq!((batch.bytes(), from.len()), (PIECES_MAX, 200 - PIECES_MAX));
-        assert_eq!(from[0].bytes(), [PIECES_MAX as u8]);
+        assert_eq!((batch.bytes(), from.len()), (8 * PIECES_MAX, 1100 - PIECES_MAX));
+        assert_eq!(from[0].bytes(), PIECES_MAX.to_be_bytes());
     }
 
     #[test]
