@@ -133,14 +133,24 @@ impl OffsetIndex {
 
     /// The largest entry at or below `target`, else the segment's start.
     pub fn lookup(&self, target: i64) -> OffsetEntry {
-        let count =
-            self.entries.partition_point(|&(r, _)| self.base_offset + i64::from(r) <= target);
-        self.entry_before(count)
+        self.last_where(|&(relative, _)| self.base_offset + i64::from(relative) <= target)
     }
 
     /// The largest entry whose position is at or below `position`, else the segment's start.
     pub fn lookup_position(&self, position: u32) -> OffsetEntry {
-        self.entry_before(self.entries.partition_point(|&(_, p)| p <= position))
+        self.last_where(|&(_, start)| start <= position)
+    }
+
+    /// The last entry that `is_before` a target, else the segment's start. Most readers are near
+    /// the end, so the search widens from there and touches little memory.
+    fn last_where(&self, is_before: impl Fn(&(u32, u32)) -> bool) -> OffsetEntry {
+        let count = self.entries.len();
+        let mut distance = 1;
+        while distance < count && !is_before(&self.entries[count - distance]) {
+            distance *= 8;
+        }
+        let from = count.saturating_sub(distance);
+        self.entry_before(from + self.entries[from..].partition_point(is_before))
     }
 
     /// The newest entry, or the segment's start.

@@ -47,9 +47,10 @@ pub use config::{
 };
 pub use log::{
     AbortedPlan, AbortedSearch, AppendError, Appended, Batches, CHECK_STEP_BYTES, Checked,
-    CopyError, Cut, CutReason, DiskPlan, EPOCHS_NAME, Expired, Extent, FailedOperation, Failure,
-    IndexPlan, Log, LogCopy, LookBack, OpenBatch, OpenError, Piece, Prefetch, ReadError, ReadPlan,
-    RecoveryHint, RecoveryReport, Refill, Rescue, Resume, SEALED_INDEXES_MAX, SegmentCheck, Stored,
-    TimeAnswer, TimePlan, TimeStep, Truncation, Upload, UploadEnd, UploadError, mark_lost_start,
+    CopyError, Cursor, Cut, CutReason, DiskPlan, EPOCHS_NAME, Expired, Extent, FailedOperation,
+    Failure, IndexPlan, Log, LogCopy, LookBack, OpenBatch, OpenError, Piece, Prefetch, ReadError,
+    ReadPlan, RecoveryHint, RecoveryReport, Refill, Rescue, Resume, SEALED_INDEXES_MAX,
+    SegmentCheck, Stored, TimeAnswer, TimePlan, TimeStep, Truncation, Upload, UploadEnd,
+    UploadError, mark_lost_start,
 };
 pub use ops::*;

@@ -59,7 +59,7 @@ pub use gaps::{Refill, mark_lost_start};
 pub use look_back::LookBack;
 pub use open::{Cut, CutReason, OpenError, RecoveryHint, RecoveryReport};
 pub use prefetch::Prefetch;
-pub use read::{Batches, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
+pub use read::{Batches, Cursor, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
 pub use repair::{CHECK_STEP_BYTES, Checked, SegmentCheck};
 pub use retention::Expired;
 pub use time::{OpenBatch, TimeAnswer, TimePlan, TimeStep};

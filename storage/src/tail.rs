@@ -127,6 +127,10 @@ impl<C: Chunk> Tail<C> {
 
     /// A batch that begins in memory at or before the one that holds `offset`.
     pub fn batch_before(&self, offset: i64) -> Option<BatchAt> {
+        let in_last = self.chunks.back().and_then(|last| last.first_batch);
+        if in_last.is_some_and(|first| first.offset <= offset) {
+            return in_last;
+        }
         // Binary search. A chunk in which no batch begins uses the next chunk's first batch.
         let mut low = 0;
         let mut high = self.chunks.len();
@@ -167,15 +171,15 @@ impl<C: Chunk> Tail<C> {
     where
         M: Memory<Chunk = C>,
     {
+        if bytes <= self.room() {
+            return Some(Reserved(Vec::new()));
+        }
         let (room, mut class) = match self.chunks.back() {
-            Some(last) => {
-                let room = last.chunk.capacity() - last.chunk.len();
-                (room, class_after(last.chunk.capacity(), now_ms - last.taken_ms))
-            }
+            Some(last) => (self.room(), class_after(last.chunk.capacity(), now_ms - last.taken_ms)),
             None => (0, 0),
         };
-        let mut missing = bytes.saturating_sub(room);
-        if missing > 0 && self.chunks.is_empty() {
+        let mut missing = bytes - room;
+        if self.chunks.is_empty() {
             missing += self.partial_block.len();
         }
         let mut taken = Vec::new();

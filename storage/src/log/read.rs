@@ -42,6 +42,13 @@ pub enum ReadPlan<S> {
     Index(IndexPlan),
 }
 
+/// A place at which an open log has ended. It is valid until that log is opened again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cursor {
+    file: FileId,
+    position: u64,
+}
+
 /// A range of a segment to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskPlan {
@@ -218,6 +225,25 @@ impl<M: Memory> Log<M> {
             }
             None => ReadPlan::Index(index_plan(segment)),
         })
+    }
+
+    /// Where the log ends now.
+    pub fn cursor(&self) -> Cursor {
+        Cursor { file: self.active().file, position: self.active().size }
+    }
+
+    /// All batches that were appended since `cursor`, which takes no search. Returns `None` if they
+    /// exceed `bytes_max`, or are not all in the memory of the active segment.
+    pub fn read_since(
+        &self,
+        cursor: Cursor,
+        bytes_max: usize,
+    ) -> Option<Vec<<M::Chunk as Chunk>::Slice>> {
+        let Segment { file, size, tail, .. } = self.active();
+        let is_at_hand = cursor.file == *file
+            && size - cursor.position <= bytes_max as u64
+            && tail.holds(cursor.position);
+        is_at_hand.then(|| tail.slices(cursor.position..*size))
     }
 
     /// The batches in memory with which a read from the disk continues, if it has ended before
