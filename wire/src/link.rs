@@ -217,6 +217,20 @@ pub struct PushDecoder {
 }
 
 impl PushDecoder {
+    /// Looks ahead in `input`: the streams of the next pushes, each with its records as far as they
+    /// have arrived. No checksum is verified yet, so this is only good for prefetching.
+    pub fn peek<'a>(
+        &self,
+        input: &'a [u8],
+    ) -> impl Iterator<Item = (StreamId, &'a [u8])> + use<'a> {
+        let mut rest = if self.partial.is_empty() { input } else { &[] };
+        std::iter::from_fn(move || {
+            let header = &rest.split_off(..PUSH_BYTES)?[..HEADER_BYTES];
+            let Ok(Push::Records { stream, bytes, .. }) = Push::decode(header) else { return None };
+            Some((stream, rest.split_off(..rest.len().min(bytes as usize))?))
+        })
+    }
+
     /// Takes the next header from the front of `input`. Returns `None` if all of `input` was used
     /// and the header is still incomplete. The caller must take the header's records from `input`
     /// before it calls this again.

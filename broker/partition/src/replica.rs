@@ -257,8 +257,9 @@ impl<M: Memory> Partition<M> {
             self.verifications.clear();
             self.fail(ErrorCode::NotLeaderOrFollower, out);
         }
-        if let State::Leader(leader) = &mut self.state {
-            leader.set_replicas(metadata);
+        match &mut self.state {
+            State::Leader(leader) => leader.set_replicas(metadata),
+            State::Follower(follower) => follower.is_in_sync = metadata.isr.contains(&node_id),
         }
         // Waiting fetches must be checked against the new epoch and ISR, on a follower too.
         self.wake_all(out);

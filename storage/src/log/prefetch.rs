@@ -14,8 +14,10 @@ pub enum Prefetch {
     Segment,
     /// What the segment points to.
     Tail,
-    /// The ends of the indexes, and the state of the producer with this id.
-    Entries(i64),
+    /// The ends of the indexes.
+    Entries,
+    /// The state of the producer with this id.
+    Producer(i64),
     /// The place for this many bytes.
     Room(usize),
 }
@@ -36,7 +38,7 @@ impl<M: Memory> Log<M> {
                 Self::hint(segment.loaded());
                 Self::hint(segment.writer.as_ref().and_then(|writer| writer.marks.back()));
             }
-            Prefetch::Entries(producer_id) => {
+            Prefetch::Entries => {
                 if let Some(chunk) = tail.prefetch_last() {
                     chunk.prefetch_end(0);
                 }
@@ -44,8 +46,8 @@ impl<M: Memory> Log<M> {
                     Self::hint(offset);
                     Self::hint(time);
                 }
-                Self::hint(self.producers.get(producer_id));
             }
+            Prefetch::Producer(id) => Self::hint(self.producers.get(id)),
             Prefetch::Room(bytes) => {
                 if let Some(chunk) = tail.prefetch_last() {
                     chunk.prefetch_end(bytes);

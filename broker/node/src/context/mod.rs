@@ -7,6 +7,7 @@ pub mod disk;
 pub mod log_sets;
 pub mod logs;
 pub mod outbox;
+pub mod prefetch;
 pub mod shared;
 
 use std::sync::Arc;

@@ -239,7 +239,7 @@ impl Parts {
             } else if self.disk.journals.write(cx) {
                 continue;
             } else if self.replication.pushing.has_work() {
-                self.replication.pushing.push(cx);
+                self.replication.pushing.flush(cx, &mut self.replication.links);
             } else if self.fetches.has_woken() {
                 // Run fetches after all logs, so that one pass covers all partitions that have
                 // changed.
@@ -252,8 +252,11 @@ impl Parts {
         }
     }
 
-    /// When [`Parts::commit`] has a delayed write or read to start.
+    /// When [`Parts::commit`] has new work, or a delayed write or read to start.
     pub fn commit_deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        if !cx.outbox.events.is_empty() || !cx.logs.dirty().is_empty() {
+            return Some(cx.core.now());
+        }
         let deadlines = [cx.disk.deadline(cx.core.now()), self.disk.journals.deadline(cx)];
         deadlines.into_iter().flatten().min()
     }
@@ -281,10 +284,8 @@ impl Parts {
         let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let mut advanced = std::mem::take(&mut self.advanced);
         hosted.partition.advance(&mut advanced);
-        self.replication.pushing.partition_changed(hosted.topic_partition);
-        if let Some(leader) = hosted.partition.followed() {
-            self.peers.log_changed(hosted.topic_partition, leader);
-        }
+        let topic_partition = hosted.topic_partition;
+        let leader = hosted.partition.followed();
         self.notify(cx, log_key, &mut advanced);
         self.advanced = advanced;
         upkeep::propose_isr(cx, log_key);
@@ -297,6 +298,11 @@ impl Parts {
         self.producers.count_producers(cx, log_key);
         self.producers.note_encoding(cx, log_key);
         self.lifecycle.after_commit(cx, log_key);
+        let Replication { pushing, links, .. } = &mut self.replication;
+        pushing.partition_changed(cx, links, topic_partition);
+        if let Some(leader) = leader {
+            self.peers.log_changed(cx, topic_partition, leader);
+        }
     }
 
     /// Notifies the fetches, produce requests and markers that wait for the partition `log_key`.
@@ -342,7 +348,9 @@ impl Parts {
                 self.replication.pushing.report(cx, link, report)
             }
             Message::Link(link, LinkMessage::Pushes(pushes)) => {
-                self.replication.links.pushed(cx, link, pushes)
+                for (push, records) in pushes {
+                    self.replication.links.push(cx, link, push, records);
+                }
             }
             Message::Link(link, LinkMessage::Closed) => self.replication.pushing.link_closed(link),
             Message::Offsets { request, lookups, wanted } => {

@@ -29,9 +29,9 @@ use crate::message::event::{
 };
 use crate::replication::follower::Follower;
 
-/// The connections to one broker. Markers wait for replication, so verifications have their own.
+/// The connections for calls to one broker. Markers wait for replication, so verifications have
+/// their own.
 struct Peer {
-    follower: Follower,
     markers: Sender<RemoteMarker>,
     verifications: Sender<Verification>,
     inquiries: Sender<Inquiry>,
@@ -42,9 +42,8 @@ struct Peer {
 }
 
 impl Peer {
-    fn links(&self) -> [&Link; 7] {
+    fn links(&self) -> [&Link; 6] {
         [
-            &self.follower.link,
             &self.markers.link,
             &self.verifications.link,
             &self.inquiries.link,
@@ -62,7 +61,6 @@ impl Peer {
     /// and their callers look up the new leader.
     fn locate(&mut self, cx: &mut Context<'_>, id: i32) {
         let links = [
-            &mut self.follower.link,
             &mut self.markers.link,
             &mut self.verifications.link,
             &mut self.inquiries.link,
@@ -79,6 +77,9 @@ impl Peer {
 /// The other brokers, by node id.
 #[derive(Default)]
 pub struct Peers {
+    /// The brokers that this shard has followed.
+    followers: BTreeMap<i32, Follower>,
+    /// The brokers that it has called. Without transactions and share groups, there are none.
     by_id: BTreeMap<i32, Peer>,
 }
 
@@ -87,7 +88,6 @@ impl Peers {
         self.by_id.entry(id).or_insert_with(|| {
             let link = |purpose| Link::to_broker(purpose, cx.shared.config.node_id);
             let mut peer = Peer {
-                follower: Follower::new(link("fetcher"), id),
                 markers: Sender::new(link("markers")),
                 verifications: Sender::new(link("verifications")),
                 inquiries: Sender::new(link("inquiries")),
@@ -103,6 +103,9 @@ impl Peers {
 
     /// Brokers have registered, moved or been fenced.
     pub fn brokers_changed(&mut self, cx: &mut Context<'_>) {
+        for (id, follower) in &mut self.followers {
+            follower.link.set_destination(cx.core, Destination::broker(cx.world, *id));
+        }
         for (id, peer) in &mut self.by_id {
             peer.locate(cx, *id);
         }
@@ -111,14 +114,19 @@ impl Peers {
     /// Begins to copy a partition from `leader`. The follower of its last leader drops it by
     /// itself.
     pub fn follow(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, leader: i32) {
-        self.peer(cx, leader).follower.add(topic_partition);
+        let follower = self.followers.entry(leader).or_insert_with(|| {
+            let mut link = Link::to_broker("fetcher", cx.shared.config.node_id);
+            link.set_destination(cx.core, Destination::broker(cx.world, leader));
+            Follower::new(link, leader)
+        });
+        follower.add(topic_partition);
     }
 
     /// The durable offset or the log start offset of a replica that follows `leader` may have
     /// moved.
-    pub fn log_changed(&mut self, topic_partition: TopicPartition, leader: i32) {
-        if let Some(peer) = self.by_id.get_mut(&leader) {
-            peer.follower.log_changed(topic_partition);
+    pub fn log_changed(&mut self, cx: &Context<'_>, topic_partition: TopicPartition, leader: i32) {
+        if let Some(follower) = self.followers.get_mut(&leader) {
+            follower.log_changed(cx, topic_partition);
         }
     }
 
@@ -128,8 +136,10 @@ impl Peers {
         for (log_key, log_start) in starts {
             let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
             hosted.partition.saved_log_start = log_start;
-            if let Some(peer) = hosted.partition.followed().and_then(|id| self.by_id.get_mut(&id)) {
-                peer.follower.log_start_saved(hosted.topic_partition);
+            let topic_partition = hosted.topic_partition;
+            let leader = hosted.partition.followed();
+            if let Some(follower) = leader.and_then(|id| self.followers.get_mut(&id)) {
+                follower.log_start_saved(cx, topic_partition);
             }
         }
     }
@@ -172,8 +182,10 @@ impl Peers {
     /// Sends what can be sent, at the end of a turn.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         let cluster = &cx.shared.cluster;
+        for follower in self.followers.values_mut() {
+            follower.poll(cx);
+        }
         for (id, peer) in &mut self.by_id {
-            peer.follower.poll(cx);
             peer.markers.poll(cx, &cluster.resolver);
             peer.verifications.poll(cx, &cluster.resolver);
             peer.inquiries.poll(cx, &cluster.resolver);
@@ -186,25 +198,33 @@ impl Peers {
 
     /// When [`Peers::poll`] has something to do even if nothing arrives.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        let deadlines = self.by_id.values().flat_map(|peer| {
+        let of_followers = self.followers.values().flat_map(Follower::deadlines);
+        let of_calls = self.by_id.values().flat_map(|peer| {
             let links = peer.all_links().map(Link::deadline);
-            links.chain(peer.follower.deadlines()).chain([peer.verifications.deadline(now)])
+            links.chain([peer.verifications.deadline(now)])
         });
-        deadlines.flatten().filter(|at| *at > now).min()
+        of_followers.chain(of_calls).flatten().filter(|at| *at > now).min()
     }
 
     /// Whether `conn` is a connection that this shard has made.
     pub fn owns(&self, conn: ConnId) -> bool {
-        self.by_id.values().flat_map(Peer::all_links).any(|link| link.owns(conn))
+        self.followers.values().any(|follower| follower.link.owns(conn))
+            || self.by_id.values().flat_map(Peer::all_links).any(|link| link.owns(conn))
+    }
+
+    fn follower_on(&mut self, conn: ConnId) -> Option<&mut Follower> {
+        self.followers.values_mut().find(|follower| follower.link.owns(conn))
     }
 
     /// Handles bytes that have arrived on a connection to another broker.
     pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
+        if let Some(follower) = self.follower_on(conn) {
+            return follower.received(cx, conn, bytes);
+        }
         for peer in self.by_id.values_mut() {
             match peer.links().map(|link| link.owns(conn)) {
-                [true, ..] => peer.follower.received(cx, conn, bytes),
-                [_, true, ..] => peer.markers.received(cx, bytes),
-                [_, _, true, ..] => peer.verifications.received(cx, bytes),
+                [true, ..] => peer.markers.received(cx, bytes),
+                [_, true, ..] => peer.verifications.received(cx, bytes),
                 [.., true, _, _, _] => peer.inquiries.received(cx, bytes),
                 [.., true, _, _] => peer.descriptions.received(cx, bytes),
                 [.., true, _] => peer.ends.received(cx, bytes),
@@ -216,18 +236,20 @@ impl Peers {
 
     /// Handles records that a connection to another broker has received directly into a chunk.
     pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: Landing) {
-        if let Some(peer) = self.by_id.values_mut().find(|peer| peer.follower.link.owns(conn)) {
-            peer.follower.landed(cx, conn, landing);
+        if let Some(follower) = self.follower_on(conn) {
+            follower.landed(cx, conn, landing);
         }
     }
 
     /// Handles the end of a connection to another broker.
     pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
+        if let Some(follower) = self.follower_on(conn) {
+            return follower.closed(cx, why);
+        }
         for peer in self.by_id.values_mut() {
             match peer.links().map(|link| link.owns(conn)) {
-                [true, ..] => peer.follower.closed(cx, why),
-                [_, true, ..] => peer.markers.closed(cx, why),
-                [_, _, true, ..] => peer.verifications.closed(cx, why),
+                [true, ..] => peer.markers.closed(cx, why),
+                [_, true, ..] => peer.verifications.closed(cx, why),
                 [.., true, _, _, _] => peer.inquiries.closed(cx, why),
                 [.., true, _, _] => peer.descriptions.closed(cx, why),
                 [.., true, _] => peer.ends.closed(cx, why),

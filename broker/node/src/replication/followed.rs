@@ -68,14 +68,11 @@ pub fn partition_bytes_max(cx: &Context<'_>) -> i32 {
 
 /// The bytes per second at which this replica may catch up, if it is throttled.
 pub fn throttled_rate(cx: &Context<'_>, topic_partition: TopicPartition) -> Option<i64> {
-    let image = &cx.world.image;
+    let Some(Place::Follower(log_key)) = cx.world.place(topic_partition) else { return None };
+    let replica = &cx.logs.get(log_key).filter(|it| it.partition.is_catching_up())?.partition;
     let node_id = cx.shared.config.node_id;
-    let topic = image.topic(topic_partition.topic)?;
-    topic
-        .partitions
-        .get(&topic_partition.index)
-        .filter(|partition| !partition.isr.contains(&node_id))?;
-    throttle::rate(image, Side::Follower, node_id, &topic.name, topic_partition.index, node_id)
+    let topic = &replica.topic.name;
+    throttle::rate(&cx.world.image, Side::Follower, node_id, topic, replica.index, node_id)
 }
 
 impl Followed {
@@ -85,7 +82,9 @@ impl Followed {
         cx: &'a Context<'_>,
         topic_partition: TopicPartition,
     ) -> Option<(LogKey, &'a Partition<LogMemory>)> {
-        following(cx, topic_partition, self.leader)
+        let Some(Place::Follower(log_key)) = cx.world.place(topic_partition) else { return None };
+        let partition = &cx.logs.get(log_key)?.partition;
+        (partition.followed() == Some(self.leader)).then_some((log_key, partition))
     }
 
     /// Changes a replica that follows this leader, and marks its log for the next commit.
@@ -271,17 +270,6 @@ impl Followed {
         }
         None
     }
-}
-
-/// The open replica of a partition with the key of its log, if it follows `leader`.
-pub fn following<'a>(
-    cx: &'a Context<'_>,
-    topic_partition: TopicPartition,
-    leader: i32,
-) -> Option<(LogKey, &'a Partition<LogMemory>)> {
-    let Some(Place::Follower(log_key)) = cx.world.place(topic_partition) else { return None };
-    let partition = &cx.logs.get(log_key)?.partition;
-    (partition.followed() == Some(leader)).then_some((log_key, partition))
 }
 
 fn append(

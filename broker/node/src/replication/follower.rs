@@ -37,25 +37,25 @@ impl Follower {
     }
 
     /// A partition's durable offset or log start offset may have moved.
-    pub fn log_changed(&mut self, topic_partition: TopicPartition) {
+    pub fn log_changed(&mut self, cx: &Context<'_>, topic_partition: TopicPartition) {
         if let Some(receiving) = &mut self.receiving {
-            receiving.receiver.log_changed(topic_partition);
+            receiving.confirm(cx, &mut self.followed, topic_partition);
         }
     }
 
     /// A partition has a new log start offset to report.
-    pub fn log_start_saved(&mut self, topic_partition: TopicPartition) {
+    pub fn log_start_saved(&mut self, cx: &Context<'_>, topic_partition: TopicPartition) {
         match &mut self.receiving {
-            Some(receiving) => receiving.receiver.log_changed(topic_partition),
+            Some(receiving) => receiving.confirm(cx, &mut self.followed, topic_partition),
             None => self.followed.schedule.revisit(topic_partition),
         }
     }
 
-    /// The times at which [`Follower::poll`] has something to do, besides the link's.
-    pub fn deadlines(&self) -> [Option<Instant>; 2] {
+    /// The times at which [`Follower::poll`] has something to do.
+    pub fn deadlines(&self) -> [Option<Instant>; 3] {
         let transport =
             self.receiving.as_ref().map_or(self.fetching.deadline(), Receiving::deadline);
-        [self.followed.schedule.resume_at(), transport]
+        [self.link.deadline(), self.followed.schedule.resume_at(), transport]
     }
 
     fn has_work(&mut self, now: Instant) -> bool {

@@ -13,7 +13,7 @@ use ringlog_partition::replica::pusher::LinkId;
 use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
-use ringlog_wire::link::{API, Action, Entry, PUSH_BYTES, Push, Report, Terms};
+use ringlog_wire::link::{API, Action, Entry, Push, Report, Terms};
 
 use crate::context::Context;
 use crate::context::outbox::ToClient;
@@ -27,6 +27,10 @@ const REPORTS_WAITING_MAX: usize = 10_000;
 /// milliseconds. That is the time of 10 keepalives.
 const SILENCE_MS_MIN: i64 = 5000;
 
+/// Records of up to this many bytes are copied behind their header. That costs less than two more
+/// pieces in a send.
+const COPIED_BYTES_MAX: usize = 2048;
+
 struct OpenLink {
     conn: ConnId,
     /// The follower, if the broker has an authorizer.
@@ -37,6 +41,24 @@ struct OpenLink {
     waiting: Arc<()>,
     /// When the last report arrived, in steady-clock milliseconds.
     heard_ms: i64,
+    /// A buffer for one push's header; only its capacity is kept.
+    header: Vec<u8>,
+}
+
+impl OpenLink {
+    /// Queues a push on the connection. Large records are sent from the log's own memory.
+    fn send(&mut self, cx: &mut Context<'_>, push: Push, records: Vec<Slice>) {
+        self.header.clear();
+        push.encode(&mut self.header);
+        cx.core.send(self.conn, &self.header);
+        for slice in records {
+            if slice.len() <= COPIED_BYTES_MAX {
+                cx.core.send(self.conn, &slice);
+            } else {
+                cx.core.send_slice(self.conn, slice);
+            }
+        }
+    }
 }
 
 /// The peer links that followers have opened to this shard, by the number of the connection.
@@ -62,6 +84,7 @@ impl Links {
             owners: BTreeSet::new(),
             waiting: Arc::new(()),
             heard_ms: 0,
+            header: Vec::new(),
         });
         if Arc::strong_count(&link.waiting) > REPORTS_WAITING_MAX {
             return cx.close(conn, "the peer link sends reports too fast".into());
@@ -94,7 +117,7 @@ impl Links {
         }
         if is_keepalive {
             link.owners.iter().for_each(|owner| _ = by_owner.entry(*owner).or_default());
-            send(cx, conn, [(Push::Alive, Vec::new())]);
+            link.send(cx, Push::Alive, Vec::new());
         }
         // The owners share the link's window. Each may always have one push in flight.
         let window_bytes = u64::from(terms.window_bytes).min(cx.shared.config.window_bytes_max());
@@ -111,10 +134,10 @@ impl Links {
         }
     }
 
-    /// Sends an owner's pushes to the follower, if the link is still open.
-    pub fn pushed(&self, cx: &mut Context<'_>, id: LinkId, pushes: Vec<(Push, Vec<Slice>)>) {
-        if let Some(link) = self.0.get(&id.conn) {
-            send(cx, link.conn, pushes);
+    /// Sends an owner's push to the follower, if the link is still open.
+    pub fn push(&mut self, cx: &mut Context<'_>, id: LinkId, push: Push, records: Vec<Slice>) {
+        if let Some(link) = self.0.get_mut(&id.conn) {
+            link.send(cx, push, records);
         }
     }
 
@@ -147,19 +170,6 @@ impl Links {
         let before_ms = cx.core.steady_ms() - timeout_ms.max(SILENCE_MS_MIN);
         for link in self.0.values().filter(|link| link.heard_ms < before_ms) {
             cx.close(link.conn, "the follower on this peer link has stopped reporting".into());
-        }
-    }
-}
-
-/// Queues pushes on a connection. The records are sent from the log's own memory.
-fn send(cx: &mut Context<'_>, conn: ConnId, pushes: impl IntoIterator<Item = (Push, Vec<Slice>)>) {
-    let mut header = Vec::with_capacity(PUSH_BYTES);
-    for (push, slices) in pushes {
-        header.clear();
-        push.encode(&mut header);
-        cx.core.send(conn, &header);
-        for slice in slices {
-            cx.core.send_slice(conn, slice);
         }
     }
 }

@@ -13,11 +13,12 @@ use ringlog_partition::replica::{Partition, read_error};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_shard::buf::Slice;
-use ringlog_storage::ReadPlan;
+use ringlog_storage::{Cursor, ReadPlan};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::Run;
 use ringlog_wire::link::{Action, Entry, Push, Report, StreamId};
 
+use super::links::Links;
 use super::upkeep;
 use crate::context::Context;
 use crate::files::read::{ColdRead, ReadFor, within_a_read};
@@ -39,8 +40,10 @@ const DISK_READS_MAX: usize = 256;
 #[derive(Default)]
 pub struct Pushing {
     pusher: Pusher,
-    /// The pushes of this turn, which go to each link in one message.
-    unsent: BTreeMap<LinkId, Vec<(Push, Vec<Slice>)>>,
+    /// The pushes that [`Pushing::push`] has yet to pass on.
+    unsent: Vec<(LinkId, Push, Vec<Slice>)>,
+    /// The pushes for the links of other shards, each of which gets them in one message.
+    for_bus: BTreeMap<LinkId, Vec<(Push, Vec<Slice>)>>,
     /// The streams that get another turn at `retry_at`.
     paused: BTreeSet<(TopicPartition, LinkId)>,
     retry_at: Option<Instant>,
@@ -86,7 +89,13 @@ fn plan_read(
     log_key: LogKey,
     offsets: Range<i64>,
     bytes_max: usize,
+    cursor: Option<Cursor>,
 ) -> (i64, Result<ReadPlan<Slice>, ErrorCode>) {
+    let log = &cx.logs.get(log_key).expect("the log is open").partition.log;
+    if let Some(slices) = cursor.and_then(|cursor| log.read_since(cursor, bytes_max)) {
+        let bytes = slices.iter().map(|slice| slice.len()).sum();
+        return (offsets.start, Ok(ReadPlan::Memory { slices, bytes }));
+    }
     let plan = match reads::read(cx, log_key, offsets.clone(), bytes_max, true) {
         Ok(Read::Local(from)) => {
             let log = &cx.logs.get(log_key).expect("the log is open").partition.log;
@@ -108,8 +117,11 @@ impl Pushing {
     /// Applies the part of a follower's report that concerns this shard.
     pub fn report(&mut self, cx: &mut Context<'_>, link: LinkId, report: Report) {
         self.pusher.open(link, report.terms);
-        for Entry { stream, action } in report.entries {
-            let log_key = log_key_of(cx, stream.into());
+        let log_keys: Vec<_> =
+            report.entries.iter().map(|entry| log_key_of(cx, entry.stream.into())).collect();
+        for (index, Entry { stream, action }) in report.entries.into_iter().enumerate() {
+            cx.logs.prefetch_ahead(log_keys[index..].iter().map_while(|it| it.as_ref().ok()));
+            let log_key = log_keys[index];
             if let Ok(log_key) = log_key {
                 cx.logs.touch(log_key);
             }
@@ -142,14 +154,23 @@ impl Pushing {
         self.pusher.close(link);
     }
 
-    /// A partition's log or metadata may have changed.
-    pub fn partition_changed(&mut self, topic_partition: TopicPartition) {
+    /// A partition's log or metadata may have changed. Its streams have their turns at once, while
+    /// the log is in the CPU's cache.
+    pub fn partition_changed(
+        &mut self,
+        cx: &mut Context<'_>,
+        links: &mut Links,
+        topic_partition: TopicPartition,
+    ) {
         self.pusher.partition_changed(topic_partition);
+        if self.pusher.has_turns() {
+            self.push(cx, links);
+        }
     }
 
-    /// Whether [`Pushing::push`] has something to do.
+    /// Whether [`Pushing::flush`] has something to do.
     pub fn has_work(&self) -> bool {
-        self.pusher.has_turns() || !self.unsent.is_empty()
+        self.pusher.has_turns() || !self.unsent.is_empty() || !self.for_bus.is_empty()
     }
 
     /// When [`Pushing::timer`] has something to do.
@@ -166,29 +187,33 @@ impl Pushing {
         }
     }
 
+    /// After the last log of a commit: pushes what is left, and gives other shards their pushes.
+    pub fn flush(&mut self, cx: &mut Context<'_>, links: &mut Links) {
+        self.push(cx, links);
+        for (link, pushes) in std::mem::take(&mut self.for_bus) {
+            cx.post(link.shard, Message::Link(link, LinkMessage::Pushes(pushes)));
+        }
+    }
+
     /// Pushes as much as the windows allow.
-    pub fn push(&mut self, cx: &mut Context<'_>) {
+    fn push(&mut self, cx: &mut Context<'_>, links: &mut Links) {
         let is_urgent = cx.shared.cluster.settings.selects_by_rack;
         while let Some((link, stream, log_key, follower)) = self.pusher.next_turn() {
             if cx.world.stopping {
                 continue;
             }
             let partition = cx.logs.get(log_key).filter(|it| !it.deleted).map(|it| &it.partition);
-            let (from, upto, bytes_max) = match self.pusher.step(link, stream, partition, is_urgent)
-            {
-                Step::Read { from, upto, bytes_max } => (from, upto, bytes_max),
-                Step::Send(push) => {
-                    self.queue(link, push, Vec::new());
-                    continue;
-                }
-                Step::Wait => continue,
-            };
+            let step = self.pusher.step(link, stream, partition, is_urgent);
+            if let Step::Send(push) = step {
+                self.queue(link, push, Vec::new());
+            }
+            let Step::Read { from, upto, bytes_max, cursor } = step else { continue };
             let partition = partition.expect("only an open log is read");
             let throttle = leader_throttle(cx, partition, follower);
             let now_ms = cx.core.steady_ms();
             let (from, plan) = match throttle {
                 Some((it, rate)) if it.is_exceeded(now_ms, rate) => (from, Ok(ReadPlan::Empty)),
-                _ => plan_read(cx, log_key, from..upto, bytes_max),
+                _ => plan_read(cx, log_key, from..upto, bytes_max, cursor),
             };
             cx.counters.replication.partition_reads += 1;
             if let Some((throttle, rate)) = throttle {
@@ -215,8 +240,12 @@ impl Pushing {
             };
             self.send_records(cx, link, stream, log_key, slices);
         }
-        for (link, pushes) in std::mem::take(&mut self.unsent) {
-            cx.post(link.shard, Message::Link(link, LinkMessage::Pushes(pushes)));
+        for (link, push, records) in self.unsent.drain(..) {
+            if link.shard == cx.world.shard {
+                links.push(cx, link, push, records);
+            } else {
+                self.for_bus.entry(link).or_default().push((push, records));
+            }
         }
     }
 
@@ -261,6 +290,6 @@ impl Pushing {
     }
 
     fn queue(&mut self, link: LinkId, push: Push, slices: Vec<Slice>) {
-        self.unsent.entry(link).or_default().push((push, slices));
+        self.unsent.push((link, push, slices));
     }
 }

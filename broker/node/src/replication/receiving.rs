@@ -7,6 +7,7 @@ use ringlog_metadata::TopicPartition;
 use ringlog_net::link::Link;
 use ringlog_partition::replica::FetchPosition;
 use ringlog_partition::replica::receiver::Receiver;
+use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Landing;
 use ringlog_wire::ErrorCode;
@@ -15,10 +16,9 @@ use ringlog_wire::link::{
     self, ENTRIES_MAX, LinkError, Push, PushDecoder, Report, StreamId, Terms,
 };
 
-use super::followed::{
-    Followed, Records, following, partition_bytes_max, throttled_rate, window_bytes,
-};
+use super::followed::{Followed, Records, partition_bytes_max, throttled_rate, window_bytes};
 use crate::context::Context;
+use crate::context::prefetch::{self, Appends};
 
 /// Keepalives are sent every `replica.fetch.wait.max.ms`, but within these bounds.
 const KEEPALIVE_MIN: Duration = Duration::from_millis(10);
@@ -26,6 +26,9 @@ const KEEPALIVE_MAX: Duration = Duration::from_millis(500);
 
 /// The largest capacity in bytes that the buffer for incomplete records keeps between pushes.
 const BUFFER_KEPT_MAX: usize = 1 << 20;
+
+/// How many pushes are prefetched together. Their records pass through the CPU's cache too.
+const PREFETCHED_PUSHES: usize = 16;
 
 /// What a leader has done wrong on a peer link.
 #[derive(Debug, thiserror::Error)]
@@ -62,7 +65,21 @@ impl Receiving {
         self.keepalive_at
     }
 
-    /// Starts the streams that are due, and tells the leader what has become durable.
+    /// Adds what has become durable of a partition to the next report.
+    pub fn confirm(
+        &mut self,
+        cx: &Context<'_>,
+        followed: &mut Followed,
+        topic_partition: TopicPartition,
+    ) {
+        let replica = followed.replica(cx, topic_partition);
+        self.receiver.confirm(cx.core.now(), &mut followed.schedule, topic_partition, |position| {
+            let (_, replica) = replica.filter(|(_, it)| it.is_at(position))?;
+            Some((replica.log.durable_offset(), replica.saved_log_start))
+        });
+    }
+
+    /// Starts the streams that are due, and sends the reports.
     pub fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -71,19 +88,14 @@ impl Receiving {
         broker_epoch: i64,
     ) {
         let now = cx.core.now();
-        let leader = followed.leader;
         let is_keepalive = self.keepalive_at.is_none_or(|at| at <= now);
         if is_keepalive {
             let interval = cx.shared.cluster.settings.fetch_wait;
             self.keepalive_at = Some(now + interval.clamp(KEEPALIVE_MIN, KEEPALIVE_MAX));
-            self.receiver.stop_stalled(now);
+            for topic_partition in self.receiver.stop_stalled(now) {
+                self.confirm(cx, followed, topic_partition);
+            }
         }
-        let offsets = |topic_partition, position| {
-            let (_, replica) =
-                following(cx, topic_partition, leader).filter(|(_, it)| it.is_at(position))?;
-            Some((replica.log.durable_offset(), replica.saved_log_start))
-        };
-        self.receiver.confirm(now, &mut followed.schedule, offsets);
         for topic_partition in followed.schedule.take_due() {
             let Some(position) = followed.position(cx, topic_partition) else {
                 self.receiver.stop(topic_partition);
@@ -122,9 +134,13 @@ impl Receiving {
         mut input: &[u8],
     ) -> Result<usize, BadPush> {
         let mut pushes = 0;
+        let mut prefetched = 0;
         loop {
             if !self.take_records(cx, followed, conn, &mut input) {
                 return Ok(pushes);
+            }
+            if prefetched <= pushes {
+                prefetched = pushes + self.prefetch(cx, input);
             }
             let Some(push) = self.decoder.next(&mut input)? else {
                 return Ok(pushes);
@@ -132,6 +148,20 @@ impl Receiving {
             self.apply(cx, followed, push)?;
             pushes += 1;
         }
+    }
+
+    /// Prefetches the logs of the next pushes in `input`. Returns how many pushes those are.
+    fn prefetch(&self, cx: &Context<'_>, input: &[u8]) -> usize {
+        let mut appends = Appends::new();
+        let mut pushes = 0;
+        for (stream, records) in self.decoder.peek(input).take(PREFETCHED_PUSHES) {
+            pushes += 1;
+            if let Some(Place::Follower(log_key)) = cx.world.place(stream.into()) {
+                appends.push((log_key, records));
+            }
+        }
+        prefetch::for_appends(cx.logs, &appends);
+        pushes
     }
 
     /// Takes the records of the last header from `input`. Returns false if some are still missing.

@@ -27,6 +27,8 @@ const EPOCHS_REPORTED_MAX: usize = 16;
 pub(super) struct Follower {
     /// The leader's node id, or [`NO_LEADER`].
     pub(super) leader_id: i32,
+    /// Whether this replica is in the ISR according to the metadata.
+    pub(super) is_in_sync: bool,
     /// The high watermark in the leader's last answer that found no divergence.
     leader_high_watermark: i64,
     /// The log start offset in the same answer.
@@ -37,7 +39,13 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) fn new(leader_id: i32) -> Follower {
-        Follower { leader_id, leader_high_watermark: 0, leader_log_start: 0, truncation: None }
+        Follower {
+            leader_id,
+            is_in_sync: false,
+            leader_high_watermark: 0,
+            leader_log_start: 0,
+            truncation: None,
+        }
     }
 
     /// The offset below which this replica's durable records are known to be on every in-sync
@@ -102,6 +110,11 @@ impl<M: Memory> Partition<M> {
             return None;
         };
         (leader_id != NO_LEADER && !self.log.is_failed()).then_some(leader_id)
+    }
+
+    /// Whether this node follows, and is not in the ISR according to the metadata.
+    pub fn is_catching_up(&self) -> bool {
+        matches!(self.state, State::Follower(Follower { is_in_sync: false, .. }))
     }
 
     /// The position of the next fetch. `None` if nobody is followed, or the last append is not

@@ -7,19 +7,27 @@
 //! Unconfirmed bytes are limited by a window. A link has one window for its in-sync replicas and
 //! another for those that catch up, so a reassignment cannot use up the window of the others. One
 //! stream may fill only half of a window, so a slow partition leaves room for the others.
+//!
+//! A push costs both brokers about the same, whether it has one small batch or ten. So while a
+//! follower is busy, a stream *gathers*: it holds its new batches back until its last push is
+//! confirmed. They would only have waited in the follower's socket.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound::{Excluded, Unbounded};
 
 use ringlog_ids::ShardId;
 use ringlog_metadata::{BrokerImage, TopicPartition};
-use ringlog_storage::Memory;
+use ringlog_storage::{Cursor, Memory};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::Run;
 use ringlog_wire::link::{Action, Entry, Push, StreamId, Terms};
+use rustc_hash::{FxHashMap, FxHashSet};
+use smallvec::SmallVec;
 
 use super::{FetchPosition, FollowerFetch, Partition};
 use crate::slab::LogKey;
+
+/// A follower counts as busy while this many pushes of a window are unconfirmed.
+pub(super) const BUSY_PUSHES: usize = 32;
 
 /// Identifies a link within a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,12 +50,15 @@ struct Unconfirmed {
 
 #[derive(Debug)]
 struct Stream {
+    link: LinkId,
     id: StreamId,
     /// The key of the log that the stream reads. A reopened log has another key.
     log_key: LogKey,
     leader_epoch: i32,
     /// The offset of the next push.
     next: i64,
+    /// The place of `next` in the log, if the last push has taken all that the log had.
+    cursor: Option<Cursor>,
     /// The unconfirmed pushes, oldest first.
     unconfirmed: VecDeque<Unconfirmed>,
     unconfirmed_bytes: usize,
@@ -70,13 +81,33 @@ enum State {
     Over,
 }
 
+/// The streams of each partition. They lie together, because they have their turns together.
+#[derive(Debug, Default)]
+struct Streams(FxHashMap<TopicPartition, SmallVec<[Stream; 2]>>);
+
+impl Streams {
+    fn get_mut(&mut self, topic_partition: TopicPartition, link: LinkId) -> Option<&mut Stream> {
+        self.0.get_mut(&topic_partition)?.iter_mut().find(|stream| stream.link == link)
+    }
+
+    fn remove(&mut self, topic_partition: TopicPartition, link: LinkId) -> Option<Stream> {
+        let streams = self.0.get_mut(&topic_partition)?;
+        let stream = streams.remove(streams.iter().position(|stream| stream.link == link)?);
+        if streams.is_empty() {
+            self.0.remove(&topic_partition);
+        }
+        Some(stream)
+    }
+}
+
 #[derive(Debug, Default)]
 struct Window {
-    /// The streams that may have something to push.
-    waiting: BTreeSet<TopicPartition>,
-    /// The stream that had the last turn. The turns go round in the order of the partitions.
-    last: Option<TopicPartition>,
+    /// The streams that may have something to push, in the order of their turns.
+    queue: VecDeque<TopicPartition>,
+    /// The members of `queue`.
+    queued: FxHashSet<TopicPartition>,
     unconfirmed_bytes: usize,
+    unconfirmed_pushes: usize,
 }
 
 impl Window {
@@ -85,11 +116,7 @@ impl Window {
         if self.unconfirmed_bytes >= bytes_max as usize {
             return None;
         }
-        let later =
-            self.last.and_then(|last| self.waiting.range((Excluded(last), Unbounded)).next());
-        let next = *later.or(self.waiting.first())?;
-        self.last = self.waiting.take(&next);
-        self.last
+        self.queued.take(&self.queue.pop_front()?)
     }
 }
 
@@ -99,7 +126,7 @@ struct Link {
     /// The window of the replicas that catch up, and the window of the in-sync replicas.
     windows: [Window; 2],
     /// The streams that have news which can wait for the next keepalive.
-    quiet_news: BTreeSet<TopicPartition>,
+    quiet_news: FxHashSet<TopicPartition>,
 }
 
 /// What the caller has to do for a stream.
@@ -117,13 +144,15 @@ pub enum Step {
         upto: i64,
         /// The most bytes, unless the first batch is larger.
         bytes_max: usize,
+        /// The place of `from`, if it is known and the read may go to the end of the log.
+        cursor: Option<Cursor>,
     },
 }
 
 /// The streams of all partitions that one shard leads.
 #[derive(Debug, Default)]
 pub struct Pusher {
-    streams: BTreeMap<(TopicPartition, LinkId), Stream>,
+    streams: Streams,
     links: BTreeMap<LinkId, Link>,
     /// The links that may have a waiting stream and room in its window.
     ready: BTreeSet<LinkId>,
@@ -154,16 +183,35 @@ impl Stream {
 }
 
 impl Link {
+    /// Queues a stream for a turn.
+    fn wake(&mut self, stream: &Stream) {
+        let window = &mut self.windows[usize::from(stream.is_in_sync)];
+        if stream.state == State::Idle && window.queued.insert(stream.id.into()) {
+            window.queue.push_back(stream.id.into());
+        }
+    }
+
+    /// Whether a stream may push records before more of its earlier ones are confirmed.
+    fn may_push(&self, stream: &Stream) -> bool {
+        let is_busy =
+            self.windows[usize::from(stream.is_in_sync)].unconfirmed_pushes >= BUSY_PUSHES;
+        // A stream that is behind has full pushes, and nothing to gain.
+        let gathers = is_busy && stream.cursor.is_some() && !stream.unconfirmed.is_empty();
+        !gathers && stream.unconfirmed_bytes * 2 < self.terms.window_bytes as usize
+    }
+
     fn reserve(&mut self, stream: &mut Stream, end: i64, bytes: usize) {
         let window = usize::from(stream.is_in_sync);
         stream.unconfirmed.push_back(Unconfirmed { end, bytes, window });
         stream.unconfirmed_bytes += bytes;
         self.windows[window].unconfirmed_bytes += bytes;
+        self.windows[window].unconfirmed_pushes += 1;
     }
 
     fn release(&mut self, stream: &mut Stream, Unconfirmed { bytes, window, .. }: Unconfirmed) {
         stream.unconfirmed_bytes -= bytes;
         self.windows[window].unconfirmed_bytes -= bytes;
+        self.windows[window].unconfirmed_pushes -= 1;
     }
 }
 
@@ -177,12 +225,16 @@ impl Pusher {
     pub fn close(&mut self, link: LinkId) {
         self.links.remove(&link);
         self.ready.remove(&link);
-        self.streams.retain(|(_, other), _| *other != link);
+        self.streams.0.retain(|_, streams| {
+            streams.retain(|stream| stream.link != link);
+            !streams.is_empty()
+        });
     }
 
     /// Applies one entry of a report, and returns the push that answers it, if any. `replica` is
     /// the partition with the key of its log, or the reason why there is none. `broker` is the
-    /// follower's registration. Call [`Partition::advance`] afterwards.
+    /// follower's registration. Call [`Partition::advance`] and [`Pusher::partition_changed`]
+    /// afterwards.
     pub fn apply<M: Memory>(
         &mut self,
         now_ms: i64,
@@ -193,14 +245,14 @@ impl Pusher {
     ) -> Option<Push> {
         let Entry { stream: id, action } = entry;
         let topic_partition = TopicPartition::from(id);
-        let known = self.streams.get(&(topic_partition, link)).filter(|stream| stream.id == id);
+        let known = self.streams.get_mut(topic_partition, link).filter(|stream| stream.id == id);
         let position = match (action, known) {
             (Action::Start { leader_epoch, offset, last_epoch, log_start, .. }, _) => {
                 self.end(topic_partition, link);
                 FetchPosition { leader_epoch, offset, last_epoch, log_start }
             }
             // The logs agreed at the start, and the follower has only got this log's batches since.
-            (Action::Confirm { offset, log_start }, Some(&Stream { leader_epoch, .. })) => {
+            (Action::Confirm { offset, log_start }, Some(&mut Stream { leader_epoch, .. })) => {
                 FetchPosition { leader_epoch, offset, last_epoch: -1, log_start }
             }
             (Action::Stop, Some(_)) => {
@@ -218,7 +270,7 @@ impl Pusher {
         };
         let Terms { node_id: replica_id, broker_epoch, .. } = self.links[&link].terms;
         let fetch = FollowerFetch { replica_id, broker_epoch, broker, position };
-        let noted = match self.streams.get(&(topic_partition, link)) {
+        let noted = match self.streams.get_mut(topic_partition, link) {
             Some(stream) if stream.log_key != log_key => Err(ErrorCode::KafkaStorageError),
             Some(stream) if position.offset > stream.next => Err(ErrorCode::InvalidRequest),
             _ => partition.follower_fetched(now_ms, &fetch),
@@ -250,10 +302,12 @@ impl Pusher {
         is_single: bool,
     ) {
         let stream = Stream {
+            link,
             id,
             log_key,
             leader_epoch: position.leader_epoch,
             next: position.offset,
+            cursor: None,
             unconfirmed: VecDeque::new(),
             unconfirmed_bytes: 0,
             sent_high_watermark: -1,
@@ -263,13 +317,13 @@ impl Pusher {
             state: State::Idle,
             must_tell: false,
         };
-        self.streams.insert((id.into(), link), stream);
+        self.streams.0.entry(id.into()).or_default().push(stream);
         self.wake(id.into(), link);
     }
 
     fn confirm(&mut self, topic_partition: TopicPartition, link_id: LinkId, offset: i64) {
         let (Some(stream), Some(link)) =
-            (self.streams.get_mut(&(topic_partition, link_id)), self.links.get_mut(&link_id))
+            (self.streams.get_mut(topic_partition, link_id), self.links.get_mut(&link_id))
         else {
             return;
         };
@@ -278,13 +332,12 @@ impl Pusher {
             link.release(stream, oldest);
         }
         self.ready.insert(link_id);
-        self.wake(topic_partition, link_id);
     }
 
     /// Removes a stream, and returns its bytes to the windows.
     fn end(&mut self, topic_partition: TopicPartition, link_id: LinkId) {
         let (Some(mut stream), Some(link)) =
-            (self.streams.remove(&(topic_partition, link_id)), self.links.get_mut(&link_id))
+            (self.streams.remove(topic_partition, link_id), self.links.get_mut(&link_id))
         else {
             return;
         };
@@ -296,26 +349,19 @@ impl Pusher {
 
     /// Gives a stream another turn.
     pub fn wake(&mut self, topic_partition: TopicPartition, link_id: LinkId) {
-        if let Some(stream) = self.streams.get_mut(&(topic_partition, link_id))
+        if let Some(stream) = self.streams.get_mut(topic_partition, link_id)
             && let Some(link) = self.links.get_mut(&link_id)
-            && stream.state == State::Idle
         {
-            link.windows[usize::from(stream.is_in_sync)].waiting.insert(topic_partition);
+            link.wake(stream);
             self.ready.insert(link_id);
         }
     }
 
     /// Gives the streams of a partition a turn, because its log or its metadata may have changed.
     pub fn partition_changed(&mut self, topic_partition: TopicPartition) {
-        let mut from = LinkId::default();
-        while let Some((&(_, link), _)) = self
-            .streams
-            .range((topic_partition, from)..)
-            .next()
-            .filter(|((other, _), _)| *other == topic_partition)
-        {
-            self.wake(topic_partition, link);
-            from = LinkId { conn: link.conn + 1, ..link };
+        for stream in self.streams.0.get(&topic_partition).into_iter().flatten() {
+            self.links.get_mut(&stream.link).expect("a closed link has no streams").wake(stream);
+            self.ready.insert(stream.link);
         }
     }
 
@@ -324,7 +370,7 @@ impl Pusher {
     pub fn send_quiet_news(&mut self, link_id: LinkId) {
         let Some(link) = self.links.get_mut(&link_id) else { return };
         for topic_partition in std::mem::take(&mut link.quiet_news) {
-            if let Some(stream) = self.streams.get_mut(&(topic_partition, link_id)) {
+            if let Some(stream) = self.streams.get_mut(topic_partition, link_id) {
                 stream.must_tell = true;
                 self.wake(topic_partition, link_id);
             }
@@ -347,7 +393,7 @@ impl Pusher {
                 continue;
             };
             // The stream may have ended since it began to wait.
-            if let Some(stream) = self.streams.get(&(topic_partition, link_id))
+            if let Some(stream) = self.streams.get_mut(topic_partition, link_id)
                 && stream.state == State::Idle
             {
                 return Some((link_id, stream.id, stream.log_key, link.terms.node_id));
@@ -367,7 +413,7 @@ impl Pusher {
     ) -> Step {
         let topic_partition = TopicPartition::from(id);
         let (Some(stream), Some(link)) =
-            (self.streams.get_mut(&(topic_partition, link_id)), self.links.get_mut(&link_id))
+            (self.streams.get_mut(topic_partition, link_id), self.links.get_mut(&link_id))
         else {
             return Step::Wait;
         };
@@ -389,11 +435,12 @@ impl Pusher {
         }
         let from = stream.next;
         let upto = partition.pushable_offset();
-        if from < upto && stream.unconfirmed_bytes * 2 < link.terms.window_bytes as usize {
+        if from < upto && link.may_push(stream) {
             let bytes_max = link.terms.push_bytes_max as usize;
             link.reserve(stream, i64::MAX, bytes_max);
             stream.state = State::Reading;
-            return Step::Read { from, upto, bytes_max };
+            let cursor = stream.cursor.filter(|_| upto == partition.log.end_offset());
+            return Step::Read { from, upto, bytes_max, cursor };
         }
         let has_news = (stream.must_tell && !stream.is_in_sync)
             || (has_new_high_watermark && (stream.must_tell || is_urgent))
@@ -417,7 +464,7 @@ impl Pusher {
     ) -> Option<Push> {
         let topic_partition = TopicPartition::from(id);
         let is_reading = |it: &&mut Stream| it.id == id && it.state == State::Reading;
-        let stream = self.streams.get_mut(&(topic_partition, link_id)).filter(is_reading)?;
+        let stream = self.streams.get_mut(topic_partition, link_id).filter(is_reading)?;
         let link = self.links.get_mut(&link_id)?;
         let reserved = stream.unconfirmed.pop_back().expect("a read reserves its bytes");
         link.release(stream, reserved);
@@ -439,6 +486,7 @@ impl Pusher {
         let header = stream.header(partition, Some(records));
         link.reserve(stream, end, bytes);
         stream.next = end;
+        stream.cursor = (end == partition.log.end_offset()).then(|| partition.log.cursor());
         if stream.is_single {
             stream.state = State::Over;
         } else if end < partition.pushable_offset() {

@@ -6,11 +6,11 @@
 //! follower never stops reading the connection. It stops a stream that it cannot keep up with, so
 //! one partition holds up no other.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
 use ringlog_wire::link::{Action, Entry, StreamId};
+use rustc_hash::FxHashMap;
 
 use super::schedule::Schedule;
 use super::{FetchPosition, WRITE_WAIT_MAX};
@@ -37,12 +37,10 @@ struct Stream {
 /// The streams of one link, on the follower.
 #[derive(Debug, Default)]
 pub struct Receiver {
-    streams: BTreeMap<TopicPartition, Stream>,
+    streams: FxHashMap<TopicPartition, Stream>,
     last_serial: u32,
-    /// The partitions that may have something to confirm.
-    changed: BTreeSet<TopicPartition>,
     /// The partitions with unconfirmed records, each with the time of its last progress.
-    writing: BTreeMap<TopicPartition, Instant>,
+    writing: FxHashMap<TopicPartition, Instant>,
     /// The entries of the next report.
     entries: Vec<Entry>,
 }
@@ -114,31 +112,26 @@ impl Receiver {
         self.writing.entry(topic_partition).or_insert(now);
     }
 
-    /// Notes that the leader asks for a confirmation, even if nothing has changed.
+    /// Has the next [`Receiver::confirm`] tell the leader, even if nothing has changed.
     pub fn confirm_again(&mut self, topic_partition: TopicPartition) {
         if let Some(stream) = self.streams.get_mut(&topic_partition) {
             stream.wants_confirmation = true;
-            self.changed.insert(topic_partition);
         }
-    }
-
-    /// Notes that a partition's durable offset or log start offset may have moved.
-    pub fn log_changed(&mut self, topic_partition: TopicPartition) {
-        self.changed.insert(topic_partition);
     }
 
     /// Stops the streams whose writes have made no progress for [`WRITE_WAIT_MAX`], so that the
-    /// other streams get their part of the window. Call it with each keepalive.
-    pub fn stop_stalled(&mut self, now: Instant) {
-        for (topic_partition, _) in
-            self.writing.extract_if(.., |_, since| *since + WRITE_WAIT_MAX <= now)
-        {
+    /// other streams get their part of the window. Call it with each keepalive, and then
+    /// [`Receiver::confirm`] for the partitions that it returns.
+    pub fn stop_stalled(&mut self, now: Instant) -> Vec<TopicPartition> {
+        let stalled = self.writing.extract_if(|_, since| *since + WRITE_WAIT_MAX <= now);
+        let stalled: Vec<_> = stalled.map(|(topic_partition, _)| topic_partition).collect();
+        for topic_partition in &stalled {
             let stream =
-                self.streams.get_mut(&topic_partition).expect("only open streams are writing");
+                self.streams.get_mut(topic_partition).expect("only open streams are writing");
             stream.is_over = true;
             self.entries.push(Entry { stream: stream.id, action: Action::Stop });
-            self.changed.insert(topic_partition);
         }
+        stalled
     }
 
     /// Takes the entries for the next reports.
@@ -146,41 +139,38 @@ impl Receiver {
         std::mem::take(&mut self.entries)
     }
 
-    /// Confirms what has become durable. Partitions whose streams have ended become due in
-    /// the `schedule`.
+    /// Confirms what has become durable of a partition. If its stream has ended, the partition
+    /// becomes due in the `schedule`.
     ///
-    /// `offsets` returns a replica's durable offset and log start offset. It returns `None` if the
-    /// replica no longer follows this leader with a log that ends at the given position.
+    /// `offsets` returns the replica's durable offset and log start offset. It returns `None` if
+    /// the replica no longer follows this leader with a log that ends at the given position.
     pub fn confirm(
         &mut self,
         now: Instant,
         schedule: &mut Schedule,
-        offsets: impl Fn(TopicPartition, FetchPosition) -> Option<(i64, i64)>,
+        topic_partition: TopicPartition,
+        offsets: impl FnOnce(FetchPosition) -> Option<(i64, i64)>,
     ) {
-        for topic_partition in std::mem::take(&mut self.changed) {
-            let Some(stream) = self.streams.get_mut(&topic_partition) else { continue };
-            let found = offsets(topic_partition, stream.position);
-            // The durable offset goes back when a topic gets a stronger durability.
-            if let Some((offset, log_start)) = found.filter(|it| it.0 >= stream.confirmed.offset)
-                && (stream.wants_confirmation
-                    || stream.confirmed != Confirmed { offset, log_start })
-            {
-                if offset >= stream.position.offset {
-                    self.writing.remove(&topic_partition);
-                } else if offset > stream.confirmed.offset {
-                    self.writing.entry(topic_partition).and_modify(|since| *since = now);
-                }
-                stream.confirmed = Confirmed { offset, log_start };
-                stream.wants_confirmation = false;
-                let action = Action::Confirm { offset, log_start };
-                self.entries.push(Entry { stream: stream.id, action });
+        let Some(stream) = self.streams.get_mut(&topic_partition) else { return };
+        let found = offsets(stream.position);
+        // The durable offset goes back when a topic gets a stronger durability.
+        if let Some((offset, log_start)) = found.filter(|it| it.0 >= stream.confirmed.offset)
+            && (stream.wants_confirmation || stream.confirmed != Confirmed { offset, log_start })
+        {
+            if offset >= stream.position.offset {
+                self.writing.remove(&topic_partition);
+            } else if offset > stream.confirmed.offset {
+                self.writing.entry(topic_partition).and_modify(|since| *since = now);
             }
-            if found.is_none()
-                || (stream.is_over && stream.confirmed.offset >= stream.position.offset)
-            {
-                self.stop(topic_partition);
-                schedule.revisit(topic_partition);
-            }
+            stream.confirmed = Confirmed { offset, log_start };
+            stream.wants_confirmation = false;
+            let action = Action::Confirm { offset, log_start };
+            self.entries.push(Entry { stream: stream.id, action });
+        }
+        if found.is_none() || (stream.is_over && stream.confirmed.offset >= stream.position.offset)
+        {
+            self.stop(topic_partition);
+            schedule.revisit(topic_partition);
         }
     }
 }

@@ -7,7 +7,7 @@ use ringlog_wire::batch::Run;
 use ringlog_wire::link::{Action, Entry, Push, Terms};
 
 use super::*;
-use crate::replica::pusher::{LinkId, Pusher, Step};
+use crate::replica::pusher::{BUSY_PUSHES, LinkId, Pusher, Step};
 use crate::replica::receiver::Receiver;
 use crate::replica::schedule::Schedule;
 
@@ -55,7 +55,10 @@ impl Leading {
     fn report(&mut self, index: i32, action: Action) -> Option<Push> {
         let replica =
             Ok((crate::slab::LogKey::from_u64(1), &mut self.benches[index as usize].partition));
-        self.pusher.apply(0, LINK, Entry { stream: of(index).stream(1), action }, replica, None)
+        let entry = Entry { stream: of(index).stream(1), action };
+        let answer = self.pusher.apply(0, LINK, entry, replica, None);
+        self.pusher.partition_changed(of(index));
+        answer
     }
 
     fn confirm(&mut self, index: i32, offset: i64) -> Option<Push> {
@@ -105,6 +108,49 @@ fn replicas_that_catch_up_have_a_window_of_their_own() {
 }
 
 #[test]
+fn streams_gather_their_batches_only_while_the_follower_is_busy() {
+    let mut leading = Leading::new(&[true, true]);
+    let terms = Terms { node_id: 2, broker_epoch: -1, window_bytes: 1 << 20, push_bytes_max: 100 };
+    leading.pusher.open(LINK, terms);
+    assert_eq!(leading.push(), [100, 100], "a stream that is behind does not wait");
+    let append_and_push = |leading: &mut Leading, sequence| {
+        leading.benches[0].append(sequence, 1).expect("appended");
+        leading.pusher.partition_changed(of(0));
+        leading.push()[0]
+    };
+    assert_eq!(append_and_push(&mut leading, 100), 0);
+    leading.confirm(0, 100);
+    assert_eq!(leading.push(), [1, 0], "a stream waits only for its own confirmation");
+    leading.confirm(0, 101);
+    leading.confirm(1, 100);
+    let pushes: usize = (101..200).map(|sequence| append_and_push(&mut leading, sequence)).sum();
+    assert_eq!(pushes, BUSY_PUSHES);
+}
+
+#[test]
+fn a_cursor_leads_to_the_new_batches_or_to_nothing() {
+    let mut bench = Bench::new(Durability::Written);
+    bench.append(0, 3).expect("appended");
+    let cursor = bench.partition.log.cursor();
+    let before = bench.partition.log.size_bytes();
+    bench.append(3, 2).expect("appended");
+    bench.append(5, 1).expect("appended");
+    let bytes = (bench.partition.log.size_bytes() - before) as usize;
+    let read = |bench: &Bench, cursor, bytes_max| {
+        let slices = bench.partition.log.read_since(cursor, bytes_max)?;
+        Run::of(slices.iter().map(AsRef::as_ref)).map(|run| (run.end_offset, run.bytes))
+    };
+    assert_eq!(read(&bench, cursor, bytes), Some((6, bytes)));
+    assert_eq!(read(&bench, cursor, bytes - 1), None);
+    bench.settle();
+    assert!(bench.partition.log.evict(1) > 0);
+    assert_eq!(read(&bench, cursor, bytes), None, "the batches have left the memory");
+    bench.partition.log.roll_now();
+    bench.append(6, 50).expect("appended");
+    assert_eq!(read(&bench, cursor, 1 << 20), None, "they are in another segment");
+}
+
+#[test]
 fn the_high_watermark_waits_for_the_leaders_own_write() {
     let mut leading = Leading::new(&[true]);
     leading.push();
@@ -151,9 +197,8 @@ fn a_stream_whose_write_stalls_is_stopped_and_starts_again_when_it_is_durable() 
     receiver.appended(began, of(0), at(10), false);
     let mut poll = |receiver: &mut Receiver, waits: u32, durable| {
         let now = began + WRITE_WAIT_MAX * waits / 2;
-        receiver.log_changed(of(0));
         receiver.stop_stalled(now);
-        receiver.confirm(now, &mut schedule, |_, _| Some((durable, 0)));
+        receiver.confirm(now, &mut schedule, of(0), |_| Some((durable, 0)));
         let actions: Vec<_> = receiver.take_entries().iter().map(|it| it.action).collect();
         (actions, schedule.has_due(now))
     };

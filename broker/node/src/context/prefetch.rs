@@ -1,0 +1,48 @@
+//! Prefetches the logs that are about to get records; see [`Prefetch`].
+
+use ringlog_partition::slab::LogKey;
+use ringlog_shard::buf::prefetch;
+use ringlog_storage::Prefetch;
+use ringlog_wire::batch::BatchHeader;
+use smallvec::SmallVec;
+
+use super::logs::Logs;
+
+/// The most logs that are prefetched at a time. Together they fit into a core's own cache.
+pub const APPENDS_MAX: usize = 64;
+/// The most bytes of records whose place is prefetched. The CPU detects a longer copy by itself.
+pub const BYTES_MAX: usize = 1024;
+/// The most batches of one append whose producers are prefetched.
+const BATCHES_MAX: usize = 16;
+
+/// The keys of logs, each with the unchecked records that it is about to get.
+pub type Appends<'a> = SmallVec<[(LogKey, &'a [u8]); APPENDS_MAX]>;
+
+/// Prefetches all that these appends will touch.
+pub fn for_appends(logs: &Logs, appends: &Appends<'_>) {
+    let hosted = appends.iter().filter_map(|(key, records)| Some((logs.get(*key)?, *records)));
+    let hosted: SmallVec<[_; APPENDS_MAX]> = hosted.collect();
+    for (hosted, _) in &hosted {
+        prefetch(*hosted);
+    }
+    for step in [Prefetch::Segment, Prefetch::Tail, Prefetch::Entries] {
+        for (hosted, _) in &hosted {
+            hosted.partition.log.prefetch(step);
+        }
+    }
+    for (hosted, records) in hosted {
+        let log = &hosted.partition.log;
+        log.prefetch(Prefetch::Room(records.len().min(BYTES_MAX)));
+        for producer_id in producer_ids(records).take(BATCHES_MAX) {
+            log.prefetch(Prefetch::Producer(producer_id));
+        }
+    }
+}
+
+fn producer_ids(mut records: &[u8]) -> impl Iterator<Item = i64> {
+    std::iter::from_fn(move || {
+        let header = BatchHeader::parse(records).ok()?;
+        records = records.get(header.size()..).unwrap_or_default();
+        Some(header.producer_id)
+    })
+}
