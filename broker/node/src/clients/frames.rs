@@ -374,15 +374,14 @@ impl Clients {
         self.lines.by_need.retain(|_, line| !line.is_empty());
     }
 
-    /// Called when all queued output of `conn` has been sent.
-    pub fn on_drained(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) {
-        let Some(session) = self.sessions.get(&conn) else { return };
+    /// Called when all queued output of `conn` has been sent. Returns whether a request of the
+    /// connection has waited for that.
+    pub fn drained(&mut self, cx: &mut Context<'_>, conn: ConnId) -> bool {
+        let Some(session) = self.sessions.get(&conn) else { return false };
         if cx.readers.holds_memory(conn) {
             cx.readers.settle(conn, output::unsent(cx, conn, session));
         }
-        if session.stalled == Some(Stall::Replies) {
-            self.unstall(cx, parts, conn);
-        }
+        session.stalled == Some(Stall::Replies)
     }
 
     /// Hands what the other parts have for clients to their connections.

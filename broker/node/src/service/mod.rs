@@ -21,7 +21,7 @@ use ringlog_shard::fs::File;
 use ringlog_shard::{CloseReason, ConnId, Handle, Service, ShardConfig, ShardId, StartError};
 use ringlog_storage::journal;
 
-use self::periodic::{Components, When};
+use self::periodic::{Components, POLL_INTERVAL, When};
 use self::shutdown::Shutdown;
 use crate::clients::Clients;
 use crate::context::shared::Shared;
@@ -70,6 +70,9 @@ struct NodeShard {
     components: Components,
     startup: Startup,
     next_tick: Option<Instant>,
+    /// Whether the last turn has left nothing undone, and nothing has happened since. At a light
+    /// load, two turns in three only see sends complete, or find that the shard may sleep.
+    is_at_rest: bool,
 }
 
 impl NodeShard {
@@ -88,7 +91,7 @@ impl NodeShard {
             shutdown: Shutdown::default(),
         };
         let common = Common::new(shared, account, shard, image);
-        NodeShard { common, components, startup, next_tick: None }
+        NodeShard { common, components, startup, next_tick: None, is_at_rest: false }
     }
 
     /// Runs `step`, then delivers the events and replies that it has caused.
@@ -97,6 +100,7 @@ impl NodeShard {
         core: &mut ShardCore,
         step: impl FnOnce(&mut Context<'_>, &mut Clients, &mut Parts),
     ) {
+        self.is_at_rest = false;
         let cx = &mut self.common.context(core);
         step(cx, &mut self.components.clients, &mut self.components.parts);
         self.components.deliver(cx);
@@ -138,11 +142,12 @@ impl Service for NodeShard {
         peer: SocketAddr,
     ) -> bool {
         let listener = ListenerId(u8::try_from(listener).expect("listeners are few"));
+        self.is_at_rest = false;
         self.components.clients.accepted(&mut self.common.context(core), conn, listener, peer)
     }
 
     fn secured(&mut self, core: &mut ShardCore, conn: ConnId, subject: Option<&str>) {
-        self.components.clients.secured(&mut self.common.context(core), conn, subject);
+        self.run(core, |cx, clients, _| clients.secured(cx, conn, subject));
     }
 
     fn received(&mut self, core: &mut ShardCore, conn: ConnId, bytes: &[u8]) {
@@ -168,7 +173,9 @@ impl Service for NodeShard {
     }
 
     fn drained(&mut self, core: &mut ShardCore, conn: ConnId) {
-        self.run(core, |cx, clients, parts| clients.on_drained(cx, parts, conn));
+        if self.components.clients.drained(&mut self.common.context(core), conn) {
+            self.run(core, |cx, clients, parts| clients.unstall(cx, parts, conn));
+        }
     }
 
     fn closed(&mut self, core: &mut ShardCore, conn: ConnId, why: CloseReason) {
@@ -208,6 +215,7 @@ impl Service for NodeShard {
     }
 
     fn timer(&mut self, core: &mut ShardCore) {
+        self.is_at_rest = false;
         let cx = &mut self.common.context(core);
         self.components.run(cx, When::Timer);
         self.components.deliver(cx);
@@ -218,11 +226,16 @@ impl Service for NodeShard {
     }
 
     fn turn_end(&mut self, core: &mut ShardCore) {
+        if self.is_at_rest {
+            return;
+        }
         let cx = &mut self.common.context(core);
         self.components.run(cx, When::TurnEnd);
         let next_tick = *self.next_tick.get_or_insert(cx.core.now() + TICK);
         let wake_at = self.components.next_due(cx).map_or(next_tick, |due| due.min(next_tick));
         cx.core.wake_at(Some(wake_at));
+        // A completed send may free what a row polls for, and a shutdown waits for such sends.
+        self.is_at_rest = wake_at > cx.core.now() + POLL_INTERVAL && !cx.world.stopping;
     }
 }
 

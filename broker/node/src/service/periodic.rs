@@ -17,7 +17,7 @@ use crate::tier::downloads;
 
 /// How often the shard polls for resources that send no signal when they become free: room on the
 /// bus, memory and file descriptors.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The rows run from top to bottom. Each finds out by itself whether it has anything to do.
 const WORK: &[Work] = &[
@@ -127,7 +127,7 @@ const WORK: &[Work] = &[
         }
     }),
     // Replies and messages leave last.
-    each_turn(|cx, shard| shard.deliver(cx)),
+    each_turn(|cx, shard| shard.clients.send_replies(cx)),
     each_turn(|cx, shard| shard.diagnosis.poll(cx, &mut shard.clients, &mut shard.parts))
         .due(|cx, _| soon_if(cx, !cx.outbox.undiagnosed.is_empty())),
     each_turn(|cx, shard| shard.clients.observer.end_turn(cx)),
