@@ -12,10 +12,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Compression};
 use ringlog_wire::batch::{INFLATED_BYTES_MAX, Record};
 
-use super::offset_map::OffsetMap;
+use super::offset_map::{Digest, OffsetMap};
 use super::output::Output;
 use super::plan::Plan;
 use crate::transaction::{AbortedTxn, Marker};
+
+/// The records whose keys are prefetched together: more than the loads that a CPU can overlap.
+const ENTRIES_MAX: usize = 64;
+
+/// What the rules need to know of a record.
+#[derive(Clone, Copy)]
+struct Entry {
+    offset: i64,
+    key: Option<Digest>,
+    is_tombstone: bool,
+}
 
 /// What a round has learned of keys and transactions.
 pub(super) struct Filter {
@@ -30,6 +41,8 @@ pub(super) struct Filter {
     ongoing: BTreeSet<i64>,
     decoder: Codecs,
     encoder: Codecs,
+    /// The next records of the current batch.
+    entries: Vec<Entry>,
     /// For each record of the current batch, whether it stays.
     verdicts: Vec<bool>,
 }
@@ -54,6 +67,7 @@ impl Filter {
             ongoing: BTreeSet::new(),
             decoder: Codecs::new(),
             encoder: Codecs::new(),
+            entries: Vec::new(),
             verdicts: Vec::new(),
         }
     }
@@ -89,15 +103,17 @@ impl Filter {
             return Ok(0);
         }
         let plain = decompressed(batch, &mut self.decoder)?;
-        for record in checked_records(&plain) {
-            let (offset, record) = record?;
-            let Some(key) = record.key.filter(|_| offset >= plan.dirty.start) else { continue };
-            if self.map.is_full() {
-                self.is_map_full = true;
-                return Ok(plain.body().len());
+        let mut records = checked_records(&plain);
+        while next_entries(&mut records, &self.map, &mut self.entries)? {
+            for &Entry { offset, key, .. } in &self.entries {
+                let Some(key) = key.filter(|_| offset >= plan.dirty.start) else { continue };
+                if self.map.is_full() {
+                    self.is_map_full = true;
+                    return Ok(plain.body().len());
+                }
+                self.map.insert(key, offset);
+                self.mapped_to = offset + 1;
             }
-            self.map.insert(key, offset);
-            self.mapped_to = offset + 1;
         }
         self.mapped_to = header.next_offset();
         Ok(plain.body().len())
@@ -138,15 +154,17 @@ impl Filter {
         let drops_tombstones = is_past_horizon(plan, header);
         let mut needs_horizon = status == Status::Expiring;
         self.verdicts.clear();
-        for record in checked_records(&plain) {
-            let (offset, Record { key, value, .. }) = record?;
-            let is_latest = |key| self.map.get(key).is_none_or(|latest| latest <= offset);
-            let is_unmapped = offset >= self.mapped_to;
-            let stays = header.is_control()
-                || is_unmapped
-                || (key.is_some_and(is_latest) && (value.is_some() || !drops_tombstones));
-            needs_horizon |= stays && value.is_none();
-            self.verdicts.push(stays);
+        let mut records = checked_records(&plain);
+        while next_entries(&mut records, &self.map, &mut self.entries)? {
+            for &Entry { offset, key, is_tombstone } in &self.entries {
+                let is_latest = |key| self.map.get(key).is_none_or(|latest| latest <= offset);
+                let is_unmapped = offset >= self.mapped_to;
+                let stays = header.is_control()
+                    || is_unmapped
+                    || (key.is_some_and(is_latest) && !(is_tombstone && drops_tombstones));
+                needs_horizon |= stays && is_tombstone;
+                self.verdicts.push(stays);
+            }
         }
         // A horizon beyond the range of timestamps is never reached, so none is set.
         let new_horizon = plan.now_ms.checked_add(plan.config.compaction.delete_retention_ms);
@@ -186,6 +204,22 @@ fn decompressed<'a>(batch: &Batch<'a>, codecs: &'a mut Codecs) -> Result<Batch<'
     }
     let header = batch.open(codecs, INFLATED_BYTES_MAX as usize)?;
     Ok(Batch::from_parts(header, codecs.body()))
+}
+
+/// Replaces `entries` with the next records, and prefetches their keys. Returns false at the end.
+fn next_entries<'a>(
+    records: &mut impl Iterator<Item = Result<(i64, Record<'a>), BatchError>>,
+    map: &OffsetMap,
+    entries: &mut Vec<Entry>,
+) -> Result<bool, BatchError> {
+    entries.clear();
+    for record in records.take(ENTRIES_MAX) {
+        let (offset, record) = record?;
+        let key = record.key.map(|key| map.digest(key));
+        entries.push(Entry { offset, key, is_tombstone: record.value.is_none() });
+    }
+    map.prefetch(entries.iter().filter_map(|entry| entry.key));
+    Ok(!entries.is_empty())
 }
 
 /// The records with their offsets, which must ascend within the batch's range: a topic that

@@ -5,6 +5,13 @@
 
 use siphasher::sip128::SipHasher13;
 
+/// Stands for a key in the map that has computed it.
+#[derive(Clone, Copy)]
+pub(super) struct Digest {
+    low: u64,
+    high: u64,
+}
+
 /// The 2 halves of a digest, and the offset plus 1. A slot of all zeros is free.
 type Slot = [u64; 3];
 
@@ -39,19 +46,30 @@ impl OffsetMap {
         self.keys >= self.keys_max
     }
 
-    pub fn insert(&mut self, key: &[u8], offset: i64) {
+    pub fn digest(&self, key: &[u8]) -> Digest {
+        let (low, high) = self.hasher.hash(key).as_u64();
+        Digest { low, high }
+    }
+
+    /// Loads the slots of these keys into the CPU's cache. A lookup mostly waits for main memory,
+    /// and in this loop the waits overlap.
+    pub fn prefetch(&self, keys: impl Iterator<Item = Digest>) {
+        for key in keys {
+            std::hint::black_box(self.slots[self.home(key.low)]);
+        }
+    }
+
+    pub fn insert(&mut self, Digest { low, high }: Digest, offset: i64) {
         assert!(!self.is_full(), "a free slot ends every probe sequence");
         if self.keys >= self.slots.len() / 2 && self.slots.len() < self.slots_max {
             self.grow();
         }
-        let (low, high) = self.hasher.hash(key).as_u64();
         let at = self.probe(low, high);
         self.keys += usize::from(self.slots[at][2] == 0);
         self.slots[at] = [low, high, offset as u64 + 1];
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<i64> {
-        let (low, high) = self.hasher.hash(key).as_u64();
+    pub fn get(&self, Digest { low, high }: Digest) -> Option<i64> {
         self.slots[self.probe(low, high)][2].checked_sub(1).map(|offset| offset as i64)
     }
 
@@ -60,9 +78,14 @@ impl OffsetMap {
         self.slots.iter().filter_map(|slot| slot[2].checked_sub(1)).map(|offset| offset as i64)
     }
 
+    /// The slot at which the search for a digest begins.
+    fn home(&self, low: u64) -> usize {
+        ((u128::from(low) * self.slots.len() as u128) >> 64) as usize
+    }
+
     /// The slot that holds a digest, or the free one where it belongs.
     fn probe(&self, low: u64, high: u64) -> usize {
-        let mut at = ((u128::from(low) * self.slots.len() as u128) >> 64) as usize;
+        let mut at = self.home(low);
         while self.slots[at][2] != 0 && self.slots[at][..2] != [low, high] {
             at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
         }
@@ -90,10 +113,11 @@ mod tests {
     fn memory_follows_the_keys_and_not_the_updates() {
         let mut map = OffsetMap::new(128 << 20, 0.9, &[1; 16]);
         for offset in 0..10_000 {
-            map.insert(&[(offset % 100) as u8], offset);
+            map.insert(map.digest(&[(offset % 100) as u8]), offset);
         }
         assert!(map.slots.len() <= 100 * 2 * GROWTH);
-        assert_eq!((map.get(&[7]), map.get(&[100])), (Some(9907), None));
+        assert_eq!(map.get(map.digest(&[7])), Some(9907));
+        assert_eq!(map.get(map.digest(&[100])), None);
     }
 
     #[test]
@@ -102,9 +126,10 @@ mod tests {
             for load_factor in [f64::NAN, -1.0, 0.9, 7.0] {
                 let mut map = OffsetMap::new(bytes_max, load_factor, &[1; 16]);
                 while !map.is_full() {
-                    map.insert(&[map.keys as u8], map.keys as i64);
+                    map.insert(map.digest(&[map.keys as u8]), map.keys as i64);
                 }
-                assert_eq!((map.get(&[0]), map.get(b"absent")), (Some(0), None));
+                assert_eq!(map.get(map.digest(&[0])), Some(0));
+                assert_eq!(map.get(map.digest(b"absent")), None);
                 assert!(size_of_val(&map.slots[..]) <= bytes_max.max(48));
             }
         }

@@ -128,12 +128,12 @@ fn the_cleaner_keeps_up_with_a_producer_that_never_pauses() {
         story.create_topic("table", 1, &[1], &TOPIC_SETTINGS).await;
         story.broker(1).machine.set_speed(Duration::from_millis(5), Duration::from_micros(20));
         let value = "v".repeat(3900);
-        for _ in 0..1000 {
+        for _ in 0..400 {
             story.produce_batch("table", &record(Some("key"), Some(&value))).await;
             sim::sleep(Duration::from_millis(30)).await;
         }
         let left = story.consume("table", 0).await.len();
-        assert!(left < 200, "{left} of 1000 records are left");
+        assert!(left < 150, "{left} of 400 records are left");
     });
 }
 

@@ -164,6 +164,14 @@ fn a_batch_with_more_keys_than_the_map_is_cleaned_in_passes() {
 }
 
 #[test]
+fn every_record_of_a_long_batch_is_judged() {
+    let mut bench = Bench::new(compacted(EAGER));
+    bench.put_segment(&Vec::from_iter((0..200).map(|it| format!("{}=1", it % 90))).join(" "));
+    bench.clean(ROOMY).unwrap();
+    assert_eq!(bench.offsets_left(), Vec::from_iter(110..200));
+}
+
+#[test]
 fn batches_of_which_nothing_stays_are_read_only_once() {
     let mut bench = Bench::new(compacted(EAGER));
     for records in ["a=1", "b=1", "a=2"] {

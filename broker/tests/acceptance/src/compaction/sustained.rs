@@ -30,7 +30,7 @@ pub struct Arguments {
     #[arg(
         long,
         allow_hyphen_values = true,
-        default_value = "--partitions 4 --rate 103k --message-bytes 1000 --keys uniform:100000"
+        default_value = "--rate 103k --message-bytes 1000 --batch-messages 16 --keys uniform:100000"
     )]
     load: String,
 }
