@@ -66,20 +66,21 @@ impl Output {
         self.bytes
     }
 
-    pub(crate) fn push(&mut self, bytes: &[u8], spares: &mut Spares) {
-        if bytes.is_empty() {
-            return;
-        }
+    pub(crate) fn push(&mut self, mut bytes: &[u8], spares: &mut Spares) {
         self.bytes += bytes.len();
-        if let Some(OutPiece::Bytes(last)) = self.pieces.last_mut()
-            && last.len() + bytes.len() <= PIECE_BYTES_MAX
-        {
-            last.extend_from_slice(bytes);
-            return;
+        while !bytes.is_empty() {
+            match self.pieces.last_mut() {
+                Some(OutPiece::Bytes(last)) if last.len() < PIECE_BYTES_MAX => {
+                    let length = PIECE_BYTES_MAX.min(last.len() + bytes.len());
+                    let (now, later) = bytes.split_at(length - last.len());
+                    // A vector's own growth would make a full piece too large to be a spare.
+                    last.reserve_exact(length.next_power_of_two() - last.len());
+                    last.extend_from_slice(now);
+                    bytes = later;
+                }
+                _ => self.pieces.push(OutPiece::Bytes(spares.bytes.pop().unwrap_or_default())),
+            }
         }
-        let mut piece = spares.bytes.pop().unwrap_or_default();
-        piece.extend_from_slice(bytes);
-        self.pieces.push(OutPiece::Bytes(piece));
     }
 
     pub(crate) fn push_owned(&mut self, mut bytes: Vec<u8>, spares: &mut Spares) {
@@ -149,6 +150,20 @@ impl Output {
 mod tests {
     use super::*;
     use crate::buf::Pool;
+
+    #[test]
+    fn full_pieces_are_used_again() {
+        let record: Vec<u8> = (0..16_406_u32).map(|at| at as u8).collect();
+        let mut output = Output::default();
+        let mut spares = Spares::default();
+        for _ in 0..10 {
+            output.push(&record, &mut spares);
+        }
+        let queued = output.pieces.iter().flat_map(OutPiece::bytes);
+        assert!(queued.eq(&record.repeat(10)));
+        output.clear(&mut spares);
+        assert_eq!(spares.bytes.len(), 3);
+    }
 
     #[test]
     fn order_is_kept_and_small_pieces_are_put_together() {
