@@ -59,6 +59,7 @@ impl World {
     }
 
     /// Where a partition is; `None` if there is no such partition.
+    #[inline]
     pub fn place(&self, topic_partition: TopicPartition) -> Option<Place> {
         self.topics.with_id(topic_partition.topic)?.place(topic_partition.index)
     }

@@ -56,6 +56,7 @@ pub struct Topic {
 
 impl Topic {
     /// Where partition `index` is; `None` if there is no such partition.
+    #[inline]
     pub fn place(&self, index: i32) -> Option<Place> {
         self.places.get(usize::try_from(index).ok()?).copied()
     }
@@ -79,6 +80,7 @@ impl Topics {
     }
 
     /// The topic with this id.
+    #[inline]
     pub fn with_id(&self, id: Uuid) -> Option<&Arc<Topic>> {
         self.by_id.get(&id)
     }

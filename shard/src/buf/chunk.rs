@@ -30,6 +30,7 @@ impl Piece {
         Piece { shared, offset, bytes, serial }
     }
 
+    #[inline]
     pub(super) fn at(&self, position: usize) -> NonNull<u8> {
         assert!(position <= self.bytes, "within the piece");
         self.shared.region.at(self.offset + position)
@@ -85,6 +86,7 @@ impl AppendChunk {
     }
 
     /// Appends `bytes`. Panics if they do not fit.
+    #[inline]
     pub fn append(&mut self, bytes: &[u8]) {
         assert!(bytes.len() <= self.room(), "an append fits the chunk");
         // SAFETY: `len..len + bytes.len()` is within the piece (asserted). Those bytes are at or
@@ -108,6 +110,7 @@ impl AppendChunk {
     }
 
     /// A reference to frozen bytes.
+    #[inline]
     pub fn slice(&self, range: Range<usize>) -> Slice {
         assert!(range.start <= range.end && range.end <= self.len, "a slice is of frozen bytes");
         Slice { piece: self.piece.clone(), start: range.start as u32, end: range.end as u32 }
@@ -161,6 +164,7 @@ impl Slice {
 impl Deref for Slice {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         let len = (self.end - self.start) as usize;
         // SAFETY: a Slice is made only of bytes below the `len` of its chunk or read buffer:

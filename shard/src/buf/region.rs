@@ -110,6 +110,7 @@ impl Region {
     }
 
     /// The address of a byte of the region.
+    #[inline]
     pub fn at(&self, offset: usize) -> NonNull<u8> {
         assert!(offset <= self.bytes, "within the region");
         // SAFETY: `offset` is within (or one past) the one allocation that starts at `base`.

@@ -76,10 +76,12 @@ fn field<const N: usize>(head: &[u8], at: usize) -> [u8; N] {
     head[at..at + N].try_into().expect("the range has this length")
 }
 
+#[inline]
 fn size(head: &[u8]) -> usize {
     OVERHEAD_BYTES + u32::from_be_bytes(field(head, LENGTH_AT)) as usize
 }
 
+#[inline]
 fn offsets(head: &[u8]) -> Range<i64> {
     let base = i64::from_be_bytes(field(head, BASE_OFFSET_AT));
     let last_delta = u32::from_be_bytes(field(head, LAST_OFFSET_DELTA_AT));
@@ -93,6 +95,11 @@ fn heads<'a, const N: usize>(
     let mut rest: &[u8] = &[];
     let mut skip: usize = 0;
     std::iter::from_fn(move || {
+        if let Some((head, after)) = rest.get(skip..).and_then(<[u8]>::split_first_chunk::<N>) {
+            rest = after;
+            skip = size(head).saturating_sub(N);
+            return Some(*head);
+        }
         let mut head = [0; N];
         let mut have = 0;
         while have < N {

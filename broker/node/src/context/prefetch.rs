@@ -20,17 +20,16 @@ pub type Appends<'a> = SmallVec<[(LogKey, &'a [u8]); APPENDS_MAX]>;
 
 /// Prefetches all that these appends will touch.
 pub fn for_appends(logs: &Logs, appends: &Appends<'_>) {
-    let hosted = appends.iter().filter_map(|(key, records)| Some((logs.get(*key)?, *records)));
-    let hosted: SmallVec<[_; APPENDS_MAX]> = hosted.collect();
-    for (hosted, _) in &hosted {
-        prefetch(*hosted);
+    let hosted = || appends.iter().filter_map(|(key, records)| Some((logs.get(*key)?, *records)));
+    for (hosted, _) in hosted() {
+        prefetch(hosted);
     }
     for step in [Prefetch::Segment, Prefetch::Tail, Prefetch::Entries] {
-        for (hosted, _) in &hosted {
+        for (hosted, _) in hosted() {
             hosted.partition.log.prefetch(step);
         }
     }
-    for (hosted, records) in hosted {
+    for (hosted, records) in hosted() {
         let log = &hosted.partition.log;
         log.prefetch(Prefetch::Room(records.len().min(BYTES_MAX)));
         for producer_id in producer_ids(records).take(BATCHES_MAX) {
