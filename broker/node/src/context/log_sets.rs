@@ -15,8 +15,11 @@ pub enum LogSet {
     NotDurable,
     /// The checkpoint files lack the log's recovery point or its start offset.
     Unreported,
-    /// The replica has followers, or is not the leader.
-    Replicated,
+    /// The partition has other replicas, and the checkpoint file lacks its high watermark. An only
+    /// replica is in no hurry, because all that it has is committed.
+    UnreportedHighWatermark,
+    /// The leader waits for a follower, or for a change of its ISR.
+    AwaitingFollowers,
     /// The topic is compacted.
     Compacted,
     /// The log has an open transaction.
@@ -25,11 +28,12 @@ pub enum LogSet {
 
 impl LogSet {
     /// All sets, in the order of their numbers.
-    pub const ALL: [LogSet; 6] = [
+    pub const ALL: [LogSet; 7] = [
         LogSet::Failed,
         LogSet::NotDurable,
         LogSet::Unreported,
-        LogSet::Replicated,
+        LogSet::UnreportedHighWatermark,
+        LogSet::AwaitingFollowers,
         LogSet::Compacted,
         LogSet::InTransaction,
     ];
@@ -42,7 +46,11 @@ impl LogSet {
             LogSet::Failed => log.is_failed(),
             LogSet::NotDurable => log.durable_offset() < log.end_offset(),
             LogSet::Unreported => hosted.has_unreported_offsets() || hosted.has_unsaved_start(),
-            LogSet::Replicated => !partition.is_leader() || !partition.followers().is_empty(),
+            LogSet::UnreportedHighWatermark => {
+                let is_replicated = !partition.is_leader() || !partition.followers().is_empty();
+                is_replicated && hosted.reported.high_watermark != partition.high_watermark()
+            }
+            LogSet::AwaitingFollowers => partition.awaits_followers(),
             LogSet::Compacted => log.config().cleanup.compact,
             LogSet::InTransaction => log.producers().first_unstable_offset().is_some(),
         }

@@ -268,7 +268,7 @@ impl Logs {
         }
     }
 
-    /// The logs that are in a set now.
+    /// The logs that are in a set now, in the order of their keys.
     pub fn in_set(&mut self, set: LogSet) -> Vec<LogKey> {
         self.review();
         self.sets[set as usize].iter().copied().collect()

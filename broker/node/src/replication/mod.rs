@@ -26,6 +26,7 @@ pub mod upkeep;
 /// The parts of replication that do not belong to one connection to a leader.
 #[derive(Default)]
 pub struct Replication {
+    pub lag_checks: upkeep::LagChecks,
     pub links: links::Links,
     pub pushing: pushing::Pushing,
     pub repairs: repair::Repairs,

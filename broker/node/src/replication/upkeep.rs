@@ -66,19 +66,37 @@ pub fn isr_change_refused(
     }
 }
 
-/// Once a second, checks for lagging followers and reports high watermarks when a checkpoint is
-/// due.
-pub fn tick(cx: &mut Context<'_>) {
-    let now_ms = cx.core.steady_ms();
-    let replicated = cx.logs.in_set(LogSet::Replicated);
-    for &log_key in &replicated {
-        let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| !it.deleted) else { continue };
-        if hosted.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
-            cx.logs.touch(log_key);
+/// Looks for lagging followers, and leaves out the partitions whose followers have everything.
+#[derive(Default)]
+pub struct LagChecks {
+    /// When the last check was, in steady-clock milliseconds.
+    checked_ms: i64,
+    /// The logs of that check, sorted.
+    checked: Vec<LogKey>,
+}
+
+impl LagChecks {
+    /// Call this once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        let awaiting = cx.logs.in_set(LogSet::AwaitingFollowers);
+        for &log_key in &awaiting {
+            let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| !it.deleted) else { continue };
+            if self.checked.binary_search(&log_key).is_err() {
+                hosted.partition.note_skipped_check(self.checked_ms);
+            }
+            if hosted.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
+                cx.logs.touch(log_key);
+            }
         }
+        *self = LagChecks { checked_ms: now_ms, checked: awaiting };
     }
-    if now_ms / 1000 % CHECKPOINT_SECONDS == 0 {
-        // The only replica of a partition is in no hurry: all that it has is committed.
-        Checkpoints::report_high_watermarks(cx, replicated);
+}
+
+/// Once a second: reports the high watermarks that have moved, if their checkpoint is due.
+pub fn report_high_watermarks(cx: &mut Context<'_>) {
+    if cx.core.steady_ms() / 1000 % CHECKPOINT_SECONDS == 0 {
+        let moved = cx.logs.in_set(LogSet::UnreportedHighWatermark);
+        Checkpoints::report_high_watermarks(cx, moved);
     }
 }

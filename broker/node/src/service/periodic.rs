@@ -47,7 +47,8 @@ const WORK: &[Work] = &[
     each_tick(|_, shard| shard.parts.shares.post.tick()),
     each_tick(|cx, shard| shard.parts.fetches.count_sessions(cx)),
     each_tick(|cx, shard| shard.parts.partition_calls.tick(cx, &mut shard.parts.coordinators)),
-    each_tick(|cx, _| upkeep::tick(cx)),
+    each_tick(|cx, shard| shard.parts.replication.lag_checks.tick(cx)),
+    each_tick(|cx, _| upkeep::report_high_watermarks(cx)),
     each_tick(|cx, shard| shard.parts.replication.links.tick(cx)),
     each_tick(|cx, shard| shard.parts.replication.repairs.tick(cx)),
     each_tick(|cx, shard| {

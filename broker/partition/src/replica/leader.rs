@@ -379,6 +379,22 @@ impl<M: Memory> Partition<M> {
         Ok(None)
     }
 
+    /// Whether [`Partition::check_followers`] has something to watch: an in-sync follower that lacks
+    /// records, one that is joining, or an undecided proposal.
+    pub fn awaits_followers(&self) -> bool {
+        let State::Leader(leader) = &self.state else { return false };
+        let lags = |it: &Replica| it.is_in_sync && it.durable_offset < self.log.durable_offset();
+        leader.proposed.is_some() || leader.followers.iter().any(|it| it.is_joining || lags(it))
+    }
+
+    /// Makes up for a check that was left out at `at_ms`, because no follower was awaited then.
+    pub fn note_skipped_check(&mut self, at_ms: i64) {
+        let State::Leader(leader) = &mut self.state else { return };
+        for follower in leader.followers.iter_mut().filter(|it| it.is_in_sync) {
+            follower.caught_up_ms = follower.caught_up_ms.map(|it| it.max(at_ms));
+        }
+    }
+
     /// Proposes to drop the followers from the ISR that have lagged for more than `lag_ms_max`
     /// (`replica.lag.time.max.ms`). Call it about once a second. Returns whether
     /// [`Partition::advance`] and [`Partition::take_isr_change`] may have something new.

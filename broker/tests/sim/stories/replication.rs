@@ -90,6 +90,18 @@ fn a_new_leader_does_not_wait_for_the_fetches_that_it_holds() {
 }
 
 #[test]
+fn the_time_without_writes_does_not_count_as_lag() {
+    let settings = &["replica.lag.time.max.ms=4000"];
+    tell(Setup { settings, ..Setup::DEFAULT }, async |story| {
+        ready_topic(&story, "orders", 1).await;
+        sim::sleep(seconds(6)).await;
+        story.broker(3).machine.pause(seconds(2));
+        assert!(story.produce("orders", "after a quiet time").await > seconds(3) / 2);
+        assert_eq!(story.partitions("orders")[0].partition_epoch, 0, "the ISR has not changed");
+    });
+}
+
+#[test]
 fn a_follower_whose_disk_fails_leaves_the_isr_within_seconds() {
     for fault in [DiskFault::Write, DiskFault::NoSpace] {
         tell(Setup::DEFAULT, async move |story| {
