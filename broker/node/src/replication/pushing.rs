@@ -275,7 +275,7 @@ impl Pushing {
         let read = read.map(|slices| Run::of(slices.iter().map(|slice| &slice[..])));
         let partition =
             cx.logs.get_mut(log_key).filter(|it| !it.deleted).map(|it| &mut it.partition);
-        match self.pusher.read_done(link, stream, partition, read) {
+        match self.pusher.read_done(cx.core.steady_ms(), link, stream, partition, read) {
             Some(push @ Push::Records { bytes, .. }) => {
                 cx.counters.replication.bytes_out += u64::from(bytes);
                 cx.counters.replication.bytes_pushed += u64::from(bytes);

@@ -26,7 +26,7 @@ use smallvec::SmallVec;
 use super::{FetchPosition, FollowerFetch, Partition};
 use crate::slab::LogKey;
 
-/// A follower counts as busy while this many pushes of a window are unconfirmed.
+/// With fewer unconfirmed pushes than this, it is not their number that makes a follower slow.
 pub(super) const BUSY_PUSHES: usize = 32;
 
 /// Identifies a link within a broker.
@@ -46,6 +46,7 @@ struct Unconfirmed {
     bytes: usize,
     /// The index of the window that counts its bytes.
     window: usize,
+    sent_ms: i64,
 }
 
 #[derive(Debug)]
@@ -108,9 +109,24 @@ struct Window {
     queued: FxHashSet<TopicPartition>,
     unconfirmed_bytes: usize,
     unconfirmed_pushes: usize,
+    /// The milliseconds from a push to its confirmation: the last such time, and the shortest.
+    last_delay_ms: i64,
+    least_delay_ms: Option<i64>,
 }
 
 impl Window {
+    fn note_delay(&mut self, delay_ms: i64) {
+        self.last_delay_ms = delay_ms;
+        self.least_delay_ms = Some(self.least_delay_ms.map_or(delay_ms, |it| it.min(delay_ms)));
+    }
+
+    /// Whether pushes wait for the follower longer than they travel. A distant follower has many
+    /// unconfirmed pushes too, and gathering would cost it a round trip.
+    fn is_busy(&self) -> bool {
+        self.unconfirmed_pushes >= BUSY_PUSHES
+            && self.least_delay_ms.is_some_and(|least| self.last_delay_ms > 2 * least.max(1))
+    }
+
     /// Takes the stream whose turn it is, unless `bytes_max` bytes are unconfirmed.
     fn next_turn(&mut self, bytes_max: u32) -> Option<TopicPartition> {
         if self.unconfirmed_bytes >= bytes_max as usize {
@@ -193,16 +209,15 @@ impl Link {
 
     /// Whether a stream may push records before more of its earlier ones are confirmed.
     fn may_push(&self, stream: &Stream) -> bool {
-        let is_busy =
-            self.windows[usize::from(stream.is_in_sync)].unconfirmed_pushes >= BUSY_PUSHES;
+        let is_busy = self.windows[usize::from(stream.is_in_sync)].is_busy();
         // A stream that is behind has full pushes, and nothing to gain.
         let gathers = is_busy && stream.cursor.is_some() && !stream.unconfirmed.is_empty();
         !gathers && stream.unconfirmed_bytes * 2 < self.terms.window_bytes as usize
     }
 
-    fn reserve(&mut self, stream: &mut Stream, end: i64, bytes: usize) {
+    fn reserve(&mut self, stream: &mut Stream, end: i64, bytes: usize, sent_ms: i64) {
         let window = usize::from(stream.is_in_sync);
-        stream.unconfirmed.push_back(Unconfirmed { end, bytes, window });
+        stream.unconfirmed.push_back(Unconfirmed { end, bytes, window, sent_ms });
         stream.unconfirmed_bytes += bytes;
         self.windows[window].unconfirmed_bytes += bytes;
         self.windows[window].unconfirmed_pushes += 1;
@@ -280,7 +295,7 @@ impl Pusher {
                 let is_in_sync = partition.is_in_sync(replica_id);
                 self.start(link, id, log_key, position, is_in_sync, is_single);
             }
-            (Ok(None), _) => self.confirm(topic_partition, link, position.offset),
+            (Ok(None), _) => self.confirm(now_ms, topic_partition, link, position.offset),
             (Ok(Some((epoch, end_offset))), _) => {
                 return Some(Push::Diverged { stream: id, epoch, end_offset });
             }
@@ -321,7 +336,13 @@ impl Pusher {
         self.wake(id.into(), link);
     }
 
-    fn confirm(&mut self, topic_partition: TopicPartition, link_id: LinkId, offset: i64) {
+    fn confirm(
+        &mut self,
+        now_ms: i64,
+        topic_partition: TopicPartition,
+        link_id: LinkId,
+        offset: i64,
+    ) {
         let (Some(stream), Some(link)) =
             (self.streams.get_mut(topic_partition, link_id), self.links.get_mut(&link_id))
         else {
@@ -330,6 +351,7 @@ impl Pusher {
         while let Some(&oldest) = stream.unconfirmed.front().filter(|it| it.end <= offset) {
             stream.unconfirmed.pop_front();
             link.release(stream, oldest);
+            link.windows[oldest.window].note_delay(now_ms - oldest.sent_ms);
         }
         self.ready.insert(link_id);
     }
@@ -437,7 +459,7 @@ impl Pusher {
         let upto = partition.pushable_offset();
         if from < upto && link.may_push(stream) {
             let bytes_max = link.terms.push_bytes_max as usize;
-            link.reserve(stream, i64::MAX, bytes_max);
+            link.reserve(stream, i64::MAX, bytes_max, 0);
             stream.state = State::Reading;
             let cursor = stream.cursor.filter(|_| upto == partition.log.end_offset());
             return Step::Read { from, upto, bytes_max, cursor };
@@ -457,6 +479,7 @@ impl Pusher {
     /// later.
     pub fn read_done<M: Memory>(
         &mut self,
+        now_ms: i64,
         link_id: LinkId,
         id: StreamId,
         partition: Option<&mut Partition<M>>,
@@ -484,7 +507,7 @@ impl Pusher {
         };
         partition.note_pushed(end);
         let header = stream.header(partition, Some(records));
-        link.reserve(stream, end, bytes);
+        link.reserve(stream, end, bytes, now_ms);
         stream.next = end;
         stream.cursor = (end == partition.log.end_offset()).then(|| partition.log.cursor());
         if stream.is_single {

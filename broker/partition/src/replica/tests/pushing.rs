@@ -23,12 +23,13 @@ fn of(index: i32) -> TopicPartition {
 struct Leading {
     benches: Vec<Bench>,
     pusher: Pusher,
+    now_ms: i64,
 }
 
 impl Leading {
     /// Starts a stream for each entry of `is_in_sync`.
     fn new(is_in_sync: &[bool]) -> Leading {
-        let mut leading = Leading { benches: Vec::new(), pusher: Pusher::default() };
+        let mut leading = Leading { benches: Vec::new(), pusher: Pusher::default(), now_ms: 0 };
         let window_bytes = WINDOW_BYTES;
         let push_bytes_max = PUSH_BYTES as u32;
         let terms = Terms { node_id: 2, broker_epoch: -1, window_bytes, push_bytes_max };
@@ -56,7 +57,7 @@ impl Leading {
         let replica =
             Ok((crate::slab::LogKey::from_u64(1), &mut self.benches[index as usize].partition));
         let entry = Entry { stream: of(index).stream(1), action };
-        let answer = self.pusher.apply(0, LINK, entry, replica, None);
+        let answer = self.pusher.apply(self.now_ms, LINK, entry, replica, None);
         self.pusher.partition_changed(of(index));
         answer
     }
@@ -74,7 +75,9 @@ impl Leading {
             if let Step::Read { from, .. } = self.pusher.step(link, id, Some(partition), false) {
                 let read =
                     Ok(Some(Run { end_offset: from + 1, bytes: PUSH_BYTES, headers_crc: 0 }));
-                self.pusher.read_done(link, id, Some(partition), read).expect("a header");
+                self.pusher
+                    .read_done(self.now_ms, link, id, Some(partition), read)
+                    .expect("a header");
                 counts[id.index as usize] += 1;
             }
         }
@@ -112,18 +115,24 @@ fn streams_gather_their_batches_only_while_the_follower_is_busy() {
     let mut leading = Leading::new(&[true, true]);
     let terms = Terms { node_id: 2, broker_epoch: -1, window_bytes: 1 << 20, push_bytes_max: 100 };
     leading.pusher.open(LINK, terms);
-    assert_eq!(leading.push(), [100, 100], "a stream that is behind does not wait");
+    assert_eq!(leading.push(), [100, 100]);
     let append_and_push = |leading: &mut Leading, sequence| {
         leading.benches[0].append(sequence, 1).expect("appended");
         leading.pusher.partition_changed(of(0));
         leading.push()[0]
     };
-    assert_eq!(append_and_push(&mut leading, 100), 0);
-    leading.confirm(0, 100);
-    assert_eq!(leading.push(), [1, 0], "a stream waits only for its own confirmation");
+    leading.now_ms = 80;
+    leading.confirm(1, 1);
+    assert_eq!(append_and_push(&mut leading, 100), 1, "the follower is only far away");
+    leading.now_ms = 400;
+    leading.confirm(1, 2);
+    assert_eq!(append_and_push(&mut leading, 101), 0);
+    assert_eq!(append_and_push(&mut leading, 102), 0);
     leading.confirm(0, 101);
+    assert_eq!(leading.push(), [2, 0], "its own confirmation lets a stream catch up");
+    leading.confirm(0, 103);
     leading.confirm(1, 100);
-    let pushes: usize = (101..200).map(|sequence| append_and_push(&mut leading, sequence)).sum();
+    let pushes: usize = (103..200).map(|sequence| append_and_push(&mut leading, sequence)).sum();
     assert_eq!(pushes, BUSY_PUSHES);
 }
 
