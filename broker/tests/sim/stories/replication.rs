@@ -91,7 +91,7 @@ fn a_new_leader_does_not_wait_for_the_fetches_that_it_holds() {
 
 #[test]
 fn the_time_without_writes_does_not_count_as_lag() {
-    let settings = &["replica.lag.time.max.ms=4000"];
+    let settings = &["replica.lag.time.max.ms=4000", "broker.session.timeout.ms=9000"];
     tell(Setup { settings, ..Setup::DEFAULT }, async |story| {
         ready_topic(&story, "orders", 1).await;
         sim::sleep(seconds(6)).await;
