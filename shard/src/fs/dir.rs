@@ -58,12 +58,15 @@ pub struct Volume {
 
 impl Volume {
     /// Whether [`Volume::sync`] is known to promise as much as a flush of each file. On FUSE, for
-    /// example, it may never reach the disk.
+    /// example, it may never reach the disk. After a failure, it flushes nothing.
     pub fn is_sync_reliable(&self) -> bool {
         simulated!(true);
         let release = probe::kernel_release();
         let version = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
-        version.ge(SYNCFS_KERNEL_MIN) && self.dir.as_ref().is_some_and(probe::is_on_local_disk)
+        let has_failed = *self.failed.lock().expect("nobody panics while holding this");
+        !has_failed
+            && version.ge(SYNCFS_KERNEL_MIN)
+            && self.dir.as_ref().is_some_and(probe::is_on_local_disk)
     }
 
     /// Makes all earlier writes to the volume durable, including those of other processes.
