@@ -23,6 +23,7 @@ use crate::output::Spares;
 use crate::seam::{Ring, Socket};
 use crate::service::{CloseReason, ConnId, ShardId};
 use crate::stats::{self, CoreStats, Counts};
+use crate::tls::channel;
 use crate::tls::channel::Stage;
 use crate::tls::handshakes::Handshakes;
 use crate::uring::{Group, Lent};
@@ -574,6 +575,9 @@ impl<M> Core<M> {
     /// Hands new output to the ring, at the end of a turn that has `received` this many bytes.
     pub(crate) fn flush_output(&mut self, received: usize) {
         let mut dirty = std::mem::take(&mut self.deferred.dirty);
+        let secured =
+            dirty.iter().filter_map(|conn| self.conns.get(*conn)).filter(|it| it.tls.is_some());
+        let tls_bytes = channel::batch_bytes(received, secured.map(|it| it.output.bytes()));
         for conn in dirty.drain(..) {
             let Some(found) = self.conns.get_mut(conn) else { continue };
             found.dirty = false;
@@ -582,7 +586,7 @@ impl<M> Core<M> {
                 continue;
             }
             if let Some(tls) = &mut found.tls {
-                match tls.seal(&mut found.output, &mut self.spares, received) {
+                match tls.seal(&mut found.output, &mut self.spares, tls_bytes) {
                     Ok(Some(batch)) => {
                         found.sending = batch.bytes();
                         self.ring.send(Conns::key(conn), found.descriptor(), batch, false);

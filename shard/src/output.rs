@@ -11,10 +11,11 @@ use crate::uring::{OutPiece, SendBatch};
 /// A copied piece grows up to this size before another is begun.
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
-/// The maximum number of spare vectors kept for reuse. Vectors with a capacity above
-/// `SPARE_BYTES_MAX` are not kept.
-const SPARES_MAX: usize = 256;
-const SPARE_BYTES_MAX: usize = PIECE_BYTES_MAX;
+/// The maximum number of spare vectors of each size that are kept for reuse.
+const SPARES_MAX: usize = 128;
+/// The largest capacity of a small spare. Only the length of a queue is accounted for, so a header
+/// between two slices must not get a large one.
+const SMALL_BYTES_MAX: usize = 4 << 10;
 
 /// The maximum number of spare send batches kept for reuse.
 const BATCHES_MAX: usize = 64;
@@ -22,20 +23,29 @@ const BATCHES_MAX: usize = 64;
 /// Reusable output buffers, so that sending a small reply allocates nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
-    bytes: Vec<Vec<u8>>,
+    small: Vec<Vec<u8>>,
+    large: Vec<Vec<u8>>,
     #[allow(clippy::vec_box)] // A batch keeps its address from connection to connection.
     batches: Vec<Box<SendBatch>>,
 }
 
 impl Spares {
     fn keep(&mut self, piece: OutPiece) {
-        if let OutPiece::Bytes(mut bytes) = piece
-            && self.bytes.len() < SPARES_MAX
-            && bytes.capacity() <= SPARE_BYTES_MAX
-        {
+        let OutPiece::Bytes(mut bytes) = piece else { return };
+        let spares = self.of_size(bytes.capacity());
+        if spares.len() < SPARES_MAX && bytes.capacity() <= PIECE_BYTES_MAX {
             bytes.clear();
-            self.bytes.push(bytes);
+            spares.push(bytes);
         }
+    }
+
+    /// An empty piece that is expected to get this many bytes.
+    fn piece(&mut self, bytes: usize) -> OutPiece {
+        OutPiece::Bytes(self.of_size(bytes).pop().unwrap_or_default())
+    }
+
+    fn of_size(&mut self, bytes: usize) -> &mut Vec<Vec<u8>> {
+        if bytes <= SMALL_BYTES_MAX { &mut self.small } else { &mut self.large }
     }
 
     /// An empty batch.
@@ -78,7 +88,8 @@ impl Output {
                     last.extend_from_slice(now);
                     bytes = later;
                 }
-                _ => self.pieces.push(OutPiece::Bytes(spares.bytes.pop().unwrap_or_default())),
+                Some(OutPiece::Bytes(_)) => self.pieces.push(spares.piece(PIECE_BYTES_MAX)),
+                Some(OutPiece::Slice(_)) | None => self.pieces.push(spares.piece(bytes.len())),
             }
         }
     }
@@ -152,7 +163,7 @@ mod tests {
     use crate::buf::Pool;
 
     #[test]
-    fn full_pieces_are_used_again() {
+    fn full_pieces_are_kept_for_large_output() {
         let record: Vec<u8> = (0..16_406_u32).map(|at| at as u8).collect();
         let mut output = Output::default();
         let mut spares = Spares::default();
@@ -162,7 +173,8 @@ mod tests {
         let queued = output.pieces.iter().flat_map(OutPiece::bytes);
         assert!(queued.eq(&record.repeat(10)));
         output.clear(&mut spares);
-        assert_eq!(spares.bytes.len(), 3);
+        output.push(b"header", &mut spares);
+        assert_eq!(spares.large.len(), 3);
     }
 
     #[test]
@@ -181,6 +193,6 @@ mod tests {
         assert_eq!((batch.bytes(), output.bytes()), (8, 0));
         assert!(output.take(&mut spares).is_none());
         spares.put_back(batch);
-        assert_eq!((spares.bytes.len(), spares.batches.len()), (2, 1));
+        assert_eq!((spares.small.len(), spares.batches.len()), (2, 1));
     }
 }

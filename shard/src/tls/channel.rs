@@ -16,10 +16,21 @@ use crate::uring::SendBatch;
 /// to encrypt, for which the shard's other connections wait.
 const BATCH_BYTES_MIN: usize = 128 << 10;
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The plaintext that all larger sends of a turn may take together.
+const TURN_BYTES: usize = 8 << 20;
 /// The plaintext that is encrypted at a time. Its copies stay in the CPU's cache.
 const STEP_BYTES: usize = 32 << 10;
 /// The size of a record's header. Its last 2 bytes are the length of the rest.
 const HEADER_BYTES: usize = 5;
+
+/// The plaintext that each connection may encrypt in a turn, given what each has `queued`.
+///
+/// A connection has one send in a turn. So that a reader can keep up with all writers, that send
+/// takes as many bytes as the shard has `received` in this turn, unless readers are many.
+pub(crate) fn batch_bytes(received: usize, queued: impl Iterator<Item = usize>) -> usize {
+    let readers = queued.filter(|bytes| *bytes > BATCH_BYTES_MIN).count();
+    received.min(TURN_BYTES / readers.max(1)).clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX)
+}
 
 /// How far a connection is with TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,11 +121,8 @@ impl Channel {
         self.stage == Stage::Closing || self.session.as_ref().is_some_and(|it| it.wants_write())
     }
 
-    /// Encrypts the front of `output`, and returns it with the records of TLS itself. `None` means
-    /// that nothing can be sent now.
-    ///
-    /// A connection has one send in a turn. So that a reader can keep up with all writers, the send
-    /// takes as many bytes as the shard has `received` in this turn.
+    /// Encrypts up to about `bytes_max` of `output`, and returns that with the records of TLS
+    /// itself. `None` means that nothing can be sent now.
     ///
     /// # Errors
     /// The session can encrypt no more.
@@ -122,11 +130,10 @@ impl Channel {
         &mut self,
         output: &mut Output,
         spares: &mut Spares,
-        received: usize,
+        bytes_max: usize,
     ) -> Result<Option<Box<SendBatch>>, &'static str> {
         const EXHAUSTED: &str = "the connection's keys are used up";
         let Some(session) = &mut self.session else { return Ok(None) };
-        let bytes_max = received.clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX);
         let is_open = matches!(self.stage, Stage::Established | Stage::Closing);
         while is_open && output.bytes() > 0 && self.sealed.bytes() < bytes_max {
             let written = session.writer().write_vectored(&output.front(STEP_BYTES));
@@ -197,4 +204,22 @@ pub(crate) fn open(
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_send_follows_the_input_unless_there_are_many_readers() {
+        for (received, readers, bytes) in [
+            (1000, 1, BATCH_BYTES_MIN),
+            (500_000, 8, 500_000),
+            (5_000_000, 1, BATCH_BYTES_MAX),
+            (500_000, 100, BATCH_BYTES_MIN),
+        ] {
+            let queued = std::iter::repeat_n(10 << 20, readers).chain([60; 1000]);
+            assert_eq!(batch_bytes(received, queued), bytes, "{readers} readers");
+        }
+    }
 }
