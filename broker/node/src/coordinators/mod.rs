@@ -290,7 +290,7 @@ impl Coordinators {
 
     /// Whether a load or a list waits only for the next turn.
     pub fn has_work(&self) -> bool {
-        !self.paused.is_empty() || !self.lists.is_empty()
+        !self.opened.is_empty() || !self.paused.is_empty() || !self.lists.is_empty()
     }
 
     /// Handles the requests that have waited for producer ids, unless they have to wait on.

@@ -226,7 +226,9 @@ impl Service for NodeShard {
     }
 
     fn turn_end(&mut self, core: &mut ShardCore) {
-        if self.is_at_rest {
+        // The budget for input counts stashed bytes, which come and go without a callback.
+        let has_stash = core.stashed_bytes() > 0;
+        if self.is_at_rest && !has_stash {
             return;
         }
         let cx = &mut self.common.context(core);
@@ -235,7 +237,8 @@ impl Service for NodeShard {
         let wake_at = self.components.next_due(cx).map_or(next_tick, |due| due.min(next_tick));
         cx.core.wake_at(Some(wake_at));
         // A completed send may free what a row polls for, and a shutdown waits for such sends.
-        self.is_at_rest = wake_at > cx.core.now() + POLL_INTERVAL && !cx.world.stopping;
+        self.is_at_rest =
+            wake_at > cx.core.now() + POLL_INTERVAL && !cx.world.stopping && !has_stash;
     }
 }
 
