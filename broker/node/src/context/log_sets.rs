@@ -50,7 +50,7 @@ impl LogSet {
                 let is_replicated = !partition.is_leader() || !partition.followers().is_empty();
                 is_replicated && hosted.reported.high_watermark != partition.high_watermark()
             }
-            LogSet::AwaitingFollowers => partition.awaits_followers(),
+            LogSet::AwaitingFollowers => partition.needs_follower_check(),
             LogSet::Compacted => log.config().cleanup.compact,
             LogSet::InTransaction => log.producers().first_unstable_offset().is_some(),
         }

@@ -71,25 +71,20 @@ pub fn isr_change_refused(
 pub struct LagChecks {
     /// When the last check was, in steady-clock milliseconds.
     checked_ms: i64,
-    /// The logs of that check, sorted.
-    checked: Vec<LogKey>,
 }
 
 impl LagChecks {
     /// Call this once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
-        let awaiting = cx.logs.in_set(LogSet::AwaitingFollowers);
-        for &log_key in &awaiting {
+        for log_key in cx.logs.in_set(LogSet::AwaitingFollowers) {
             let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| !it.deleted) else { continue };
-            if self.checked.binary_search(&log_key).is_err() {
-                hosted.partition.note_skipped_check(self.checked_ms);
-            }
+            hosted.partition.note_skipped_check(self.checked_ms);
             if hosted.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
                 cx.logs.touch(log_key);
             }
         }
-        *self = LagChecks { checked_ms: now_ms, checked: awaiting };
+        self.checked_ms = now_ms;
     }
 }
 

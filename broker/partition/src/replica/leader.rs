@@ -166,6 +166,8 @@ pub struct Leader {
     /// Whether [`Partition::take_isr_change`] has already returned the proposal.
     is_sent: bool,
     attempts: u64,
+    /// Whether the last check has found a follower or a proposal to wait for.
+    was_awaiting: bool,
     /// A follower may have been pushed everything below this offset.
     pushed_offset: i64,
     /// While a failed log is reopened: the batches that were pushed, but perhaps not written.
@@ -183,6 +185,7 @@ impl Leader {
             proposed: None,
             is_sent: false,
             attempts: 0,
+            was_awaiting: false,
             pushed_offset: 0,
             unwritten: Vec::new(),
         }
@@ -379,17 +382,24 @@ impl<M: Memory> Partition<M> {
         Ok(None)
     }
 
-    /// Whether [`Partition::check_followers`] has something to watch: an in-sync follower that lacks
-    /// records, one that is joining, or an undecided proposal.
-    pub fn awaits_followers(&self) -> bool {
+    /// Whether [`Partition::check_followers`] has something to do.
+    pub fn needs_follower_check(&self) -> bool {
+        matches!(&self.state, State::Leader(leader) if leader.was_awaiting)
+            || self.awaits_followers()
+    }
+
+    /// Whether an in-sync follower lacks records, a follower is joining, or a proposal is open.
+    fn awaits_followers(&self) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         let lags = |it: &Replica| it.is_in_sync && it.durable_offset < self.log.durable_offset();
         leader.proposed.is_some() || leader.followers.iter().any(|it| it.is_joining || lags(it))
     }
 
-    /// Makes up for a check that was left out at `at_ms`, because no follower was awaited then.
+    /// Makes up for the check at `at_ms`, if that was left out because it had nothing to do.
     pub fn note_skipped_check(&mut self, at_ms: i64) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let State::Leader(leader @ Leader { was_awaiting: false, .. }) = &mut self.state else {
+            return;
+        };
         for follower in leader.followers.iter_mut().filter(|it| it.is_in_sync) {
             follower.caught_up_ms = follower.caught_up_ms.map(|it| it.max(at_ms));
         }
@@ -399,7 +409,9 @@ impl<M: Memory> Partition<M> {
     /// (`replica.lag.time.max.ms`). Call it about once a second. Returns whether
     /// [`Partition::advance`] and [`Partition::take_isr_change`] may have something new.
     pub fn check_followers(&mut self, now_ms: i64, lag_ms_max: i64) -> bool {
+        let is_awaiting = self.awaits_followers();
         let State::Leader(leader) = &mut self.state else { return false };
+        leader.was_awaiting = is_awaiting;
         let mut has_changed = false;
         for follower in &mut leader.followers {
             // A fetch session does not look at a partition while its follower has everything.
