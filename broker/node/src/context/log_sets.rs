@@ -24,11 +24,15 @@ pub enum LogSet {
     Compacted,
     /// The log has an open transaction.
     InTransaction,
+    /// The replica uses tiered storage.
+    Tiered,
+    /// The replica leads in an epoch that is older than its log.
+    OutdatedLeader,
 }
 
 impl LogSet {
     /// All sets, in the order of their numbers.
-    pub const ALL: [LogSet; 7] = [
+    pub const ALL: [LogSet; 9] = [
         LogSet::Failed,
         LogSet::NotDurable,
         LogSet::Unreported,
@@ -36,6 +40,8 @@ impl LogSet {
         LogSet::AwaitingFollowers,
         LogSet::Compacted,
         LogSet::InTransaction,
+        LogSet::Tiered,
+        LogSet::OutdatedLeader,
     ];
 
     /// Whether a log belongs in this set.
@@ -53,6 +59,8 @@ impl LogSet {
             LogSet::AwaitingFollowers => partition.needs_follower_check(),
             LogSet::Compacted => log.config().cleanup.compact,
             LogSet::InTransaction => log.producers().first_unstable_offset().is_some(),
+            LogSet::Tiered => partition.tier.is_some(),
+            LogSet::OutdatedLeader => partition.leads_in_outdated_epoch(),
         }
     }
 }

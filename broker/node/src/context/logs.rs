@@ -24,6 +24,9 @@ use crate::files::read_cache::Segment;
 use crate::files::segment_file::SegmentFile;
 use crate::memory::pool::LogMemory;
 
+/// A review of this many logs takes about a millisecond, so no more are left to the next tick.
+const UNREVIEWED_MAX: usize = 2048;
+
 /// The offsets of a log that the checkpoint files have, or will get.
 #[derive(Default)]
 pub struct Reported {
@@ -252,6 +255,13 @@ impl Logs {
         }
     }
 
+    /// Once a turn: reviews the changed logs if there are many.
+    pub fn review_backlog(&mut self) {
+        if self.changed.len() > UNREVIEWED_MAX {
+            self.review();
+        }
+    }
+
     fn note_review(&mut self, log_key: LogKey, new: Reviewed) {
         let Some(hosted) = self.hosted.get_mut(log_key) else { return };
         hosted.is_changed = false;
@@ -266,6 +276,12 @@ impl Logs {
                 (false, false) | (true, true) => {}
             }
         }
+    }
+
+    /// The logs that were in a set at the last review, and are not deleted.
+    pub fn reviewed_in(&self, set: LogSet) -> impl Iterator<Item = &Hosted> {
+        let members = self.sets[set as usize].iter().filter_map(|log_key| self.get(*log_key));
+        members.filter(|hosted| !hosted.deleted)
     }
 
     /// The logs that are in a set now, in the order of their keys.

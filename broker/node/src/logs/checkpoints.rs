@@ -10,7 +10,7 @@
 //! Invariant: a topic's deletion counts as applied only once the files no longer list it. They
 //! identify partitions by name, so a new topic of that name would inherit the old log start offset.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -45,7 +45,8 @@ pub struct Checkpoints {
     ticks_since_write: usize,
 }
 
-type Ends = HashMap<TopicPartition, PartitionEnd>;
+/// Sorted like the tables in which a write looks up each partition, which saves cache misses.
+type Ends = BTreeMap<TopicPartition, Arc<PartitionEnd>>;
 
 /// The checkpoint files of one log directory.
 #[derive(Debug, Default)]
@@ -73,7 +74,13 @@ impl Checkpoints {
         // A new directory has no files yet. It gets them while there are inodes for them.
         let files = |dir| Files { dir, dirty: homes.count(dir) == 0, ..Files::default() };
         self.dirs = DirIndex::all(cx.disk.dirs.len()).map(files).collect();
-        self.ends = ends.into_iter().collect();
+        self.store(ends);
+    }
+
+    fn store(&mut self, ends: Vec<(TopicPartition, PartitionEnd)>) {
+        for (topic_partition, end) in ends {
+            self.ends.insert(topic_partition, Arc::new(end));
+        }
     }
 
     /// Tells shard 0 of recovery points and log starts that have moved since it was last told.
@@ -123,7 +130,7 @@ impl Checkpoints {
         for home in ends.iter().filter_map(|(topic_partition, _)| homes.get(*topic_partition)) {
             self.dirs[home.dir].dirty = true;
         }
-        self.ends.extend(ends);
+        self.store(ends);
     }
 
     /// Writes the offsets that shard `from` has just reported to the files of `dir`, and answers
@@ -210,7 +217,7 @@ impl Files {
             let here = ends.iter().filter(|(topic_partition, _)| {
                 homes.get(**topic_partition).is_some_and(|it| it.concerns(dir))
             });
-            here.map(|(_, end)| end.clone()).collect()
+            here.map(|(_, end)| Arc::clone(end)).collect()
         };
         // Unchanged files are left alone, unless a failed attempt may have left one unflushed.
         let is_trusted = self.failing_since_ms.is_none();
@@ -224,6 +231,7 @@ impl Files {
                 }
                 _ => false,
             };
+            let ends: Vec<_> = ends.into_iter().map(Arc::unwrap_or_clone).collect();
             let mut steps =
                 datadir::checkpoint_steps(&ends).into_iter().filter(|it| !is_current(it));
             let write = |step| {

@@ -22,6 +22,8 @@ const LOOKS_PER_TURN: usize = 1024;
 const SNAPSHOTS_MAX: usize = 4;
 /// A log evicts 1/16 of its producers at a time, which keeps the cost per evicted producer low.
 const EVICTED_SHARE: usize = 16;
+/// The most high watermarks that a round reports in one tick, which keeps that tick short.
+const REPORTS_PER_TICK: usize = 2048;
 
 /// The state of eviction, expiry and snapshots.
 #[derive(Debug, Default)]
@@ -35,6 +37,8 @@ pub struct ProducerUpkeep {
     /// Those whose recovery points move in this round.
     chosen: BTreeSet<LogKey>,
     choice: CheckpointChoice,
+    /// The logs whose high watermarks are still to be reported.
+    unreported: Vec<LogKey>,
     /// When the next log's checkpoint begins, and the time between two checkpoints. Each checkpoint
     /// takes several flushes, and writes would queue behind a burst of them.
     next_at: Option<Instant>,
@@ -115,7 +119,9 @@ impl ProducerUpkeep {
         };
         self.chosen = self.choice.next_round(cx.logs.keys().filter_map(growth).collect());
         // By its high watermark, a start notices the loss of a log that has had no checkpoint.
-        Checkpoints::report_high_watermarks(cx, self.due.iter().copied().collect());
+        if self.unreported.is_empty() {
+            self.unreported.extend(&self.due);
+        }
     }
 
     /// Once a tick: begins a round of checkpoints when it is due.
@@ -129,6 +135,8 @@ impl ProducerUpkeep {
             self.spacing = TICK.min(span / self.due.len().max(1) as u32);
             self.next_at = Some(cx.core.now());
         }
+        let left = self.unreported.len().saturating_sub(REPORTS_PER_TICK);
+        Checkpoints::report_high_watermarks(cx, self.unreported.split_off(left));
     }
 
     /// Once a turn, continues the snapshots, producer expiry and checkpoints that are spread over

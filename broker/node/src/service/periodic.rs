@@ -134,6 +134,7 @@ const WORK: &[Work] = &[
     each_turn(|cx, shard| shard.clients.observer.end_turn(cx)),
     each_turn(|cx, _| cx.outbox.flush(cx.core))
         .due(|cx, _| soon_if(cx, cx.outbox.messages_held() > 0)),
+    each_turn(|cx, _| cx.logs.review_backlog()),
     each_turn(adjust_pool).due(|_, shard| shard.pool_size.deadline()),
     each_turn(continue_shutdown),
 ];

@@ -13,13 +13,13 @@ use ringlog_metrics::snapshot::{Figures, HeldBack, MemoryUse, ReplicaCounts, Rep
 use ringlog_metrics::{
     Detail, DiskKindOf, PartitionFigures, Snapshot, TopicCounters, TopicFigures, Totals,
 };
-use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{fetch, produce};
 
 use crate::clients::Clients;
 use crate::context::Context;
+use crate::context::log_sets::LogSet;
 use crate::files::read::READING_SHARE;
 use crate::logs::outages::Outages;
 use crate::memory::account::Use;
@@ -33,6 +33,8 @@ pub fn snapshot(
     parts: &mut Parts,
     detail: Detail,
 ) -> Snapshot {
+    // This also reviews the logs, on which the other sets below rely.
+    let failed = cx.logs.in_set(LogSet::Failed);
     let [mut logs_opening, mut logs_failed, mut logs_lost, mut logs_open] = [0; 4];
     for id in cx.world.topics.ids() {
         let Some(topic) = cx.world.topics.with_id(id) else { continue };
@@ -41,7 +43,9 @@ pub fn snapshot(
                 Place::Opening => logs_opening += 1,
                 Place::Failed => logs_failed += 1,
                 // The log will be reopened soon, and serves no requests until then.
-                Place::Leader(log_key) | Place::Follower(log_key) if is_failed(cx, *log_key) => {
+                Place::Leader(log_key) | Place::Follower(log_key)
+                    if failed.binary_search(log_key).is_ok() =>
+                {
                     logs_failed += 1;
                     let log = cx.logs.get(*log_key).map(|hosted| &hosted.partition.log);
                     let failure = log.and_then(|log| log.failure());
@@ -152,10 +156,8 @@ fn end_offset(cx: &Context<'_>, topic_partition: TopicPartition) -> Option<i64> 
 }
 
 fn outdated_leaders(cx: &Context<'_>) -> Vec<String> {
-    let hosted = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
-    let partitions = hosted.filter(|it| !it.deleted).map(|it| &it.partition);
-    let outdated = partitions.filter(|it| it.leads_in_outdated_epoch());
-    outdated.map(|it| it.log.dir().display().to_string()).collect()
+    let outdated = cx.logs.reviewed_in(LogSet::OutdatedLeader);
+    outdated.map(|it| it.partition.log.dir().display().to_string()).collect()
 }
 
 fn partitions_warning(cx: &Context<'_>) -> Option<String> {
@@ -173,6 +175,9 @@ fn partitions_warning(cx: &Context<'_>) -> Option<String> {
 
 fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
     let is_low = Vec::from_iter(cx.shared.dirs.open.iter().map(|dir| dir.space.figures().is_low()));
+    if !is_low.contains(&true) {
+        return Vec::new();
+    }
     let hosted = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
     let sizes = hosted.filter(|it| is_low[it.dir] && !it.deleted).map(|it| ReplicaSize {
         dir: it.dir,
@@ -180,10 +185,6 @@ fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
         bytes: it.partition.log.size_bytes(),
     });
     sizes.collect()
-}
-
-fn is_failed(cx: &Context<'_>, log_key: LogKey) -> bool {
-    cx.logs.get(log_key).is_some_and(|hosted| hosted.partition.log.is_failed())
 }
 
 fn figures(

@@ -18,6 +18,7 @@ use ringlog_partition::tier::settings::TierSettings;
 use ringlog_storage::{Piece, UploadError};
 
 use crate::context::Context;
+use crate::context::log_sets::LogSet;
 use crate::logs::gaps::must_fill;
 use crate::memory::pool::PoolMemory;
 use crate::message::event::Event;
@@ -71,8 +72,8 @@ pub struct TieredReplicas {
 
 /// The replicas whose work with the bucket keeps failing, each with the cause and its directory.
 pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Problem, &'a Path)> {
-    cx.logs.keys().filter_map(|log_key| {
-        let partition = &cx.logs.get(log_key).filter(|hosted| !hosted.deleted)?.partition;
+    cx.logs.reviewed_in(LogSet::Tiered).filter_map(|hosted| {
+        let partition = &hosted.partition;
         let (problem, since_ms) = partition.tier.as_ref()?.problem()?;
         let has_lasted = cx.core.steady_ms().saturating_sub(since_ms) >= STALLED_AFTER_MS;
         has_lasted.then(|| (problem, partition.log.dir()))
@@ -82,7 +83,7 @@ pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Probl
 /// The keys that readers have found missing or damaged, and the prefixes that the leaders'
 /// listings have lacked.
 pub fn damaged_objects(cx: &Context<'_>) -> Vec<String> {
-    let hosted = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key).filter(|it| !it.deleted));
+    let hosted = cx.logs.reviewed_in(LogSet::Tiered);
     let tiers = hosted.filter_map(|hosted| hosted.partition.tier.as_ref());
     let missing = tiers.flat_map(|tier| tier.missing()).cloned();
     cx.downloads.damaged().map(String::from).chain(missing).collect()
@@ -112,10 +113,7 @@ impl TieredReplicas {
             return;
         }
         if self.due.is_empty() {
-            let is_tiered = |log_key: &LogKey| {
-                cx.logs.get(*log_key).is_some_and(|it| it.partition.tier.is_some())
-            };
-            self.due = cx.logs.keys().filter(is_tiered).collect();
+            self.due = cx.logs.in_set(LogSet::Tiered).into();
         }
         let now_ms = cx.core.steady_ms();
         self.follow_check_of_owner(cx);
