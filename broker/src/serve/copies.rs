@@ -13,11 +13,13 @@ use ringlog_metadata::{Image, TopicPartition};
 use ringlog_partition::datadir::several::{Listed, MoveNames};
 use ringlog_partition::datadir::{self, Found, Step};
 use ringlog_shard::fs::DataDir;
+use ringlog_shard::threads;
 use ringlog_storage::EPOCHS_NAME;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_storage::epochs::EpochCache;
 use ringlog_wire::Uuid;
 
+use super::DISK_THREADS;
 use super::inspect::{list, read};
 use super::journals;
 use super::steps::run_steps;
@@ -45,12 +47,13 @@ impl Listing {
 /// partition would begin anew beside it.
 fn topic_ids(data: &DataDir, found: &Found) -> anyhow::Result<BTreeMap<String, Uuid>> {
     let mut ids = BTreeMap::new();
-    for (dir, _, _) in found.partitions.iter().chain(&found.futures) {
-        let path = Path::new(dir).join(PARTITION_METADATA);
-        let bytes = match data.read_file(&path) {
+    let dirs = found.partitions.iter().chain(&found.futures).map(|(dir, ..)| dir).collect();
+    let path = |dir: &String| Path::new(dir).join(PARTITION_METADATA);
+    for (dir, read) in threads::map(DISK_THREADS, dirs, |dir| (dir, data.read_file(path(dir)))) {
+        let bytes = match read {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => bail!("{}: {error}", path.display()),
+            Err(error) => bail!("{}: {error}", path(dir).display()),
         };
         if let Ok(metadata) = PartitionMetadata::parse(&bytes) {
             ids.extend(metadata.topic_id.parse().ok().map(|id: Uuid| (dir.clone(), id)));

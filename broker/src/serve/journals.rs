@@ -24,10 +24,9 @@ use ringlog_storage::journal::{
 };
 use ringlog_wire::Uuid;
 
+use super::DISK_THREADS;
 use super::copies::Listing;
 
-/// How many logs are restored at a time. Each thread mostly waits for the disk.
-const REPLAY_THREADS: usize = 16;
 /// The journals of one kind take at most 1/64 of the volume together.
 const VOLUME_SHARE: u64 = 64;
 
@@ -214,7 +213,7 @@ fn restore(
             replicas.check_not_moved(dir, topic, index, entries)?;
         }
         let work = dirs.clone().filter(|(log, _)| logs.contains_key(log)).collect();
-        let restored = threads::map(REPLAY_THREADS, work, |(log, (dir, topic, index))| {
+        let restored = threads::map(DISK_THREADS, work, |(log, (dir, topic, index))| {
             let flushed = root.recovery_points.offsets.get(&(topic.clone(), *index)).unwrap_or(&0);
             let disk = &mut BlockingDisk(data.clone());
             (log, dir, journal::restore(disk, dir.as_ref(), *flushed, logs[&log].clone(), flush))

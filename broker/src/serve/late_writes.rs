@@ -12,16 +12,15 @@ use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
 use ringlog_storage::journal;
 
+use super::DISK_THREADS;
 use super::copies::Listing;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How many directories are checked at a time.
-const THREADS: usize = 8;
 
 /// Returns when no segment and no journal in `data` has a write in flight.
 pub(super) fn wait(data: &DataDir, listing: &Listing) {
     let logs = listing.found.partitions.iter().map(|(dir, ..)| dir.as_str());
-    threads::map(THREADS, logs.chain([journal::DIR]).collect(), |dir| {
+    threads::map(DISK_THREADS, logs.chain([journal::DIR]).collect(), |dir| {
         // The replay and the recovery report a directory that cannot be read.
         let files = data.list(dir).unwrap_or_default();
         for file in files.iter().filter(|it| dir == journal::DIR || it.name.ends_with(".log")) {

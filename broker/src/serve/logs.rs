@@ -29,16 +29,13 @@ use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{LookBack, OpenError, RecoveryHint};
 use ringlog_wire::Uuid;
 
+use super::DISK_THREADS;
 use super::copies::{self, Listing};
 use super::inspect::{self, read_root};
 use super::journals::{self, Replayed, Replicas};
 use super::log_dirs::{Further, FurtherDirs, absent};
 use super::progress::{OpeningDisk, Progress};
 use super::steps::run_steps;
-
-/// Logs that are opened at a time, where there are no more shards than that. After a crash each of
-/// them is read from the disk, for which its thread mostly waits.
-const OPENING_THREADS_MIN: usize = 8;
 
 /// Bytes of all logs together that are read once more at a start for what the snapshots of their
 /// producers leave out: a second or two. A clean stop leaves a file that says it.
@@ -390,7 +387,7 @@ fn open_logs(
         let look_back = LookBack { bytes_max, ..one };
         open_log(config, disk, image, dir, &recovered[dir], look_back, live, is_tiered)
     };
-    let threads = config.shards.max(OPENING_THREADS_MIN);
+    let threads = config.shards.max(DISK_THREADS);
     let is_clean = recovered.iter().all(|it| it.root.clean.is_some() || it.live.is_empty());
     Ok(progress.open_all(threads, is_clean, work, open))
 }
