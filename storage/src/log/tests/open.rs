@@ -145,6 +145,25 @@ fn a_short_scan_changes_no_file_unless_something_lies_behind_the_end() {
 }
 
 #[test]
+fn a_resumed_log_without_new_records_closes_like_one_that_has_not_crashed() {
+    let config = LogConfig { rescan_bytes: 256 << 10, ..config() };
+    let [undisturbed, resumed] = [false, true].map(|crashes| {
+        let mut bench = Bench::new(config.clone());
+        bench.append(20, 1000);
+        bench.settle();
+        if crashes {
+            bench.log = None;
+            bench.open(config.clone(), CRASHED).expect("opens");
+            assert_eq!(bench.log().recovery_point(), 0);
+        }
+        bench.close();
+        let files = bench.disk.files().into_iter();
+        Vec::from_iter(files.map(|(path, _)| (bench.disk.read_file(&path), path)))
+    });
+    assert!(resumed == undisturbed);
+}
+
+#[test]
 fn a_bad_batch_ends_the_log_and_is_reported() {
     let mut bench = Bench::new(config());
     bench.append(50, 1000);
