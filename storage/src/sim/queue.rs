@@ -182,7 +182,9 @@ impl SimDisk {
     fn perform_create(&mut self, file: FileId, path: &Path, size: u64) -> Result<(), DiskError> {
         let path = self.queue.dir.join(path);
         let node = self.create(&path)?;
-        let written = (self.volume.files[node].size() as u64).next_multiple_of(BLOCK_BYTES);
+        // Recovery may have left preallocated space, which was never written.
+        let last = self.volume.files[node].bytes().iter().rposition(|byte| *byte != 0);
+        let written = last.map_or(0, |at| at as u64 + 1).next_multiple_of(BLOCK_BYTES);
         let written = self.queue.released.remove(&file).map_or(written, |file| file.written);
         let size = size.max(self.volume.files[node].size() as u64);
         self.resize(node, size as usize);
