@@ -76,9 +76,6 @@ const DESCRIPTORS_FIXED: u64 = 104;
 /// listener adds one, and each further log directory two.
 const DESCRIPTORS_PER_SHARD: u64 = 17;
 
-/// How many logs a start works on at a time. Each thread often waits for the disk.
-const DISK_THREADS: usize = 16;
-
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A broker that serves.

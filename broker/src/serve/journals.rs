@@ -24,8 +24,8 @@ use ringlog_storage::journal::{
 };
 use ringlog_wire::Uuid;
 
-use super::DISK_THREADS;
 use super::copies::Listing;
+use super::progress::DISK_THREADS;
 
 /// The journals of one kind take at most 1/64 of the volume together.
 const VOLUME_SHARE: u64 = 64;

@@ -12,8 +12,8 @@ use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
 use ringlog_storage::journal;
 
-use super::DISK_THREADS;
 use super::copies::Listing;
+use super::progress::DISK_THREADS;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 

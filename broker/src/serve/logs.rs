@@ -29,12 +29,11 @@ use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{LookBack, OpenError, RecoveryHint};
 use ringlog_wire::Uuid;
 
-use super::DISK_THREADS;
 use super::copies::{self, Listing};
 use super::inspect::{self, read_root};
 use super::journals::{self, Replayed, Replicas};
 use super::log_dirs::{Further, FurtherDirs, absent};
-use super::progress::{OpeningDisk, Progress};
+use super::progress::{DISK_THREADS, OpeningDisk, Progress};
 use super::steps::run_steps;
 
 /// Bytes of all logs together that are read once more at a start for what the snapshots of their

@@ -14,6 +14,8 @@ use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
 use ringlog_storage::{DirEntry, Disk, DiskError};
 
+/// How many logs a start works on at a time. Each thread often waits for the disk.
+pub(super) const DISK_THREADS: usize = 16;
 /// How often a line about the progress is logged. A shorter start logs no such line.
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
