@@ -15,8 +15,8 @@ use crate::promises::Promises;
 
 const LOAD: &str = "produce --json --append --partitions 5000 --rate 5000 --message-bytes 200 \
     --keys uniform:10000000";
-/// The limit for a start or a stop. With flushes for each log, they take well over a minute.
-const SECONDS_MAX: f64 = 50.0;
+/// Kubernetes kills a process that takes more seconds than this to stop.
+const GRACE_SECONDS: f64 = 30.0;
 
 /// Runs the part with this many topics.
 pub fn measure(place: &Place, topics: u16, promises: &mut Promises) -> Result<(), Failure> {
@@ -57,9 +57,9 @@ pub fn measure(place: &Place, topics: u16, promises: &mut Promises) -> Result<()
     let p99_ms = measured.latency.ok_or("no latency was measured")?.p99_us / 1000.0;
     promises.of_speed(|promises| {
         promises.at_most("p99 of acknowledgements", p99_ms, 25.0, "ms");
-        promises.at_most("start after kill -9", recovery_seconds, SECONDS_MAX, "s");
-        promises.at_most("stop", stop_seconds, SECONDS_MAX, "s");
-        promises.at_most("start after the stop", start_seconds, SECONDS_MAX, "s");
+        promises.at_most("start after kill -9", recovery_seconds, GRACE_SECONDS, "s");
+        promises.at_most("stop", stop_seconds, GRACE_SECONDS, "s");
+        promises.at_most("start after the stop", start_seconds, GRACE_SECONDS, "s");
     });
     server.stop()
 }
