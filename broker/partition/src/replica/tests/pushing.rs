@@ -173,6 +173,25 @@ fn the_high_watermark_waits_for_the_leaders_own_write() {
 }
 
 #[test]
+fn lag_counts_from_the_last_skipped_check_even_if_the_log_is_reopened() {
+    let mut bench = Leading::new(&[true]).benches.remove(0);
+    assert!(!bench.partition.needs_follower_check(), "the follower has all that is durable");
+    bench.settle();
+    let is_dropped_at = |partition: &mut Partition<SimMemory>, now_ms| {
+        assert!(partition.needs_follower_check());
+        partition.note_skipped_check(now_ms - 1000);
+        partition.check_followers(now_ms, 1500);
+        partition.take_isr_change().is_some()
+    };
+    assert!(!is_dropped_at(&mut bench.partition, 60_000));
+    let topic = Arc::clone(&bench.partition.topic);
+    let (log, leader) = bench.partition.into_parts();
+    let mut reopened = Partition::new(topic, 0, TopicRules::default(), log, 0);
+    reopened.resume(leader.expect("it led"));
+    assert!(is_dropped_at(&mut reopened, 61_000));
+}
+
+#[test]
 fn a_follower_cannot_confirm_what_it_was_not_sent() {
     let mut leading = Leading::new(&[true]);
     leading.push();
