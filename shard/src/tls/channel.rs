@@ -25,8 +25,8 @@ const HEADER_BYTES: usize = 5;
 
 /// The plaintext that each connection may encrypt in a turn, given what each has `queued`.
 ///
-/// A connection has one send in a turn. So that a reader can keep up with all writers, that send
-/// takes as many bytes as the shard has `received` in this turn, unless readers are many.
+/// A connection has one send in a turn. That send takes as many bytes as the shard has `received`,
+/// so that a reader can keep up with all writers. Many readers get smaller sends.
 pub(crate) fn batch_bytes(received: usize, queued: impl Iterator<Item = usize>) -> usize {
     let readers = queued.filter(|bytes| *bytes > BATCH_BYTES_MIN).count();
     received.min(TURN_BYTES / readers.max(1)).clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX)

@@ -26,7 +26,7 @@ use smallvec::SmallVec;
 use super::{FetchPosition, FollowerFetch, Partition};
 use crate::slab::LogKey;
 
-/// With fewer unconfirmed pushes than this, it is not their number that makes a follower slow.
+/// A follower counts as busy only if at least this many pushes are unconfirmed.
 pub(super) const BUSY_PUSHES: usize = 32;
 
 /// Identifies a link within a broker.
@@ -82,7 +82,7 @@ enum State {
     Over,
 }
 
-/// The streams of each partition. They lie together, because they have their turns together.
+/// The streams of each partition. One lookup finds all of them.
 #[derive(Debug, Default)]
 struct Streams(FxHashMap<TopicPartition, SmallVec<[Stream; 2]>>);
 
