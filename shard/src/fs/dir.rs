@@ -416,3 +416,23 @@ fn remove_file(path: &Path) -> io::Result<()> {
     simulated!(sim::disk::at(path, |disk| disk.remove_file(path)));
     fs::remove_file(path)
 }
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{Mode, OFlags};
+
+    use super::*;
+
+    #[test]
+    fn a_volume_is_not_trusted_after_a_failed_flush() {
+        let path = env!("CARGO_MANIFEST_DIR");
+        let mut volume = DataDir(path.into()).volume().expect("a volume");
+        let unflushable = rustix::fs::open(path, OFlags::PATH, Mode::empty()).expect("opened");
+        let sound = volume.dir.replace(unflushable.into());
+        assert!(volume.sync().is_err());
+
+        volume.dir = sound;
+        assert!(!volume.is_sync_reliable());
+        assert!(volume.sync().is_err(), "the failure is remembered");
+    }
+}
