@@ -88,14 +88,14 @@ impl Kafka {
     /// Returns the jar with `LocalTieredStorage`, the plugin with which Kafka tests its tiered
     /// storage. Maven downloads it if it is missing.
     pub fn fetch_test_plugin(place: &Place) -> Result<PathBuf, Failure> {
-        let jar = place.cache().join(format!("kafka-storage-{VERSION}-test.jar"));
+        let jar = place.cache().join(format!("kafka-storage-{VERSION}-test-fixtures.jar"));
         if !jar.exists() {
             let mut command = Command::new("mvn");
             command.env("MAVEN_OPTS", maven_options()).current_dir(place.cache()).args([
                 "--batch-mode",
                 "--quiet",
                 "dependency:copy",
-                &format!("-Dartifact=org.apache.kafka:kafka-storage:{VERSION}:jar:test"),
+                &format!("-Dartifact=org.apache.kafka:kafka-storage:{VERSION}:jar:test-fixtures"),
                 "-DoutputDirectory=.",
             ]);
             process::output_of(&mut command)?;
