@@ -257,6 +257,9 @@ fn read_back(options: &Options, cluster: &Cluster, probe: &Probe, report: &mut R
     if options.cpus.iter().flat_map(|own| &own.0).any(|cpu| cpus.contains(cpu)) {
         warn("The brokers shared a CPU with the load.");
     }
+    if probe.has_shared_cpu() {
+        warn("The nodes shared their CPUs with each other.");
+    }
     if described.is_empty() {
         warn("The brokers do not tell the topic's settings, so those may differ.");
     }

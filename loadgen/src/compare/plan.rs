@@ -242,9 +242,6 @@ fn configuration(
         let program = find_program(target);
         let version = version_of(&program, &flags)?;
         let cpus = place_nodes(arguments, &pairs, nodes)?;
-        if BTreeSet::from_iter(cpus.concat()).len() < cpus.concat().len() {
-            warnings.push("The nodes shared their CPUs with each other.".into());
-        }
         let is_tmpfs = |dir| rustix::fs::statfs(dir).is_ok_and(|it| it.f_type == TMPFS_MAGIC);
         if arguments.data_dir.iter().any(is_tmpfs) {
             warnings.push("--data-dir is in memory, where a flush costs nothing.".into());

@@ -79,12 +79,22 @@ impl Probe {
 
     /// The CPUs on which the brokers may run.
     pub fn cpus(&self) -> BTreeSet<usize> {
+        self.cpus_of_each().collect()
+    }
+
+    /// Whether two brokers may run on the same CPU.
+    pub fn has_shared_cpu(&self) -> bool {
+        self.cpus_of_each().count() > self.cpus().len()
+    }
+
+    /// Lists a CPU once for each broker that may run on it.
+    fn cpus_of_each(&self) -> impl Iterator<Item = usize> {
         let allowed = |process: &PathBuf| {
             let id = Pid::from_raw(process.file_name()?.to_str()?.parse().ok()?)?;
             sched_getaffinity(Some(id)).ok()
         };
         let sets = self.processes.iter().filter_map(allowed);
-        sets.flat_map(|set| (0..CpuSet::MAX_CPU).filter(move |cpu| set.is_set(*cpu))).collect()
+        sets.flat_map(|set| (0..CpuSet::MAX_CPU).filter(move |cpu| set.is_set(*cpu)))
     }
 
     /// Reads the counters. The positions of the fields are in proc(5), and in the kernel's
@@ -120,4 +130,23 @@ fn sum(file: &Path, fields: &[usize]) -> Option<f64> {
     let text = fs::read_to_string(file).ok()?;
     let words = text.rsplit(')').next()?.split_whitespace();
     fields.iter().map(|field| words.clone().nth(*field)?.parse::<f64>().ok()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cpu_is_shared_only_if_two_processes_may_use_it() {
+        let mut probe = Probe::default();
+        probe.processes.insert(format!("/proc/{}", std::process::id()).into());
+        assert!(!probe.cpus().is_empty() && !probe.has_shared_cpu());
+
+        // A new thread inherits the CPUs, and has a folder like a process.
+        let thread = std::thread::spawn(move || {
+            probe.processes.insert(fs::canonicalize("/proc/thread-self").unwrap());
+            probe.has_shared_cpu()
+        });
+        assert!(thread.join().unwrap());
+    }
 }

@@ -85,6 +85,7 @@ fn compare(place: &Place) -> Result<(), Failure> {
         ("--vary replication=push,fetch --output page", true, "| io-backend "),
         ("--vary replication=push,fetch --nodes 1", false, "needs more than one node"),
         ("--vary default.replication.factor=1,3 --output page/b", true, "factor (1 → 3)"),
+        ("--nodes 2 --broker-cpus 0 --output page/c", true, "The nodes shared their CPUs"),
         ("--vary num.io.threads=1,8", false, "num.io.threads has no effect"),
         ("--vary topic-config=preallocate=true,preallocate=false", false, "has no effect"),
         ("--vary group.max.size=5,9", false, "the same settings"),
