@@ -182,11 +182,13 @@ fn quorum_and_features(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Re
         if cluster.quorum().is_combined() { 0 } else { 3 },
     );
     let features = cluster.tool(tools::FEATURES, "describe")?;
-    let is_on = |name: &&str| {
-        features.lines().any(|it| it.contains(name) && it.contains("FinalizedVersionLevel: 1"))
+    let has_level = |(name, level): &(&str, i16)| {
+        let finalized = format!("FinalizedVersionLevel: {level}");
+        features.lines().any(|it| it.contains(name) && it.contains(&finalized))
     };
-    let on = ["share.version", "streams.version"].into_iter().filter(is_on).count();
-    promises.exactly("features of share and streams groups that are on", on as u64, 2);
+    let count =
+        [("share.version", 2), ("streams.version", 1)].into_iter().filter(has_level).count();
+    promises.exactly("features of share and streams groups at their defaults", count as u64, 2);
     Ok(())
 }
 
