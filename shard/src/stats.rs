@@ -61,9 +61,16 @@ pub struct CoreStats {
 }
 
 /// Processor time of the calling thread.
+#[cfg(not(miri))]
 pub(crate) fn thread_cpu() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     let secs = u64::try_from(time.tv_sec);
     let nanos = u32::try_from(time.tv_nsec);
     Duration::new(secs.unwrap_or(0), nanos.unwrap_or(0))
+}
+
+/// Miri has no clock for processor time.
+#[cfg(miri)]
+pub(crate) fn thread_cpu() -> Duration {
+    Duration::ZERO
 }

@@ -1,3 +1,5 @@
+use std::time::{Duration, Instant};
+
 use super::*;
 use crate::fs::{File, OpenMode};
 
@@ -71,6 +73,19 @@ fn memory_counts_as_touched_room_only_after_its_first_use() {
     assert!(pool.has_room(1 << 20) && !pool.has_touched_room(1));
     drop(pool.take(1 << 20));
     assert!(pool.has_touched_room(1 << 20) && !pool.has_touched_room(32 << 20));
+}
+
+#[test]
+fn the_thread_touches_memory_that_nobody_has_taken() {
+    let mut pool = Pool::new("test", 2 << 20).unwrap();
+    pool.touch_ahead(|| ()).unwrap();
+    pool.touch_all();
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !pool.has_touched_room(2 << 20) {
+        assert!(Instant::now() < deadline, "the thread does not work");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    pool.take(1 << 20).unwrap().append(b"handed over");
 }
 
 #[test]
