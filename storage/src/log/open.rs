@@ -467,8 +467,9 @@ impl<M: Memory> Log<M> {
         self.written = end;
         self.flushed = end;
         self.checkpoints.recovery_point = end;
-        // An empty segment behind others was found in the directory, and need not be created.
-        let is_dir_entry_synced = self.segments.len() > 1 && self.active().size == 0;
+        // Only an empty log may lack its file. Any other file was found in the directory, which the
+        // last stop or this recovery flushes.
+        let is_dir_entry_synced = self.segments.len() > 1 || self.active().size > 0;
         let active = self.active_mut();
         active.writer = Some(Writer { is_dir_entry_synced, ..Writer::new(active.size, end) });
         Ok(())
@@ -532,8 +533,6 @@ impl<M: Memory> Log<M> {
         let size = self.active().size;
         let writer = self.writer_mut(self.segments.len() - 1);
         writer.checkpointed = size.saturating_sub(report.scanned_bytes);
-        // The directory was flushed together with the cut.
-        writer.is_dir_entry_synced |= size > 0;
     }
 
     /// Writes the leader epochs and the producer snapshot of a recovery point at the log's end.

@@ -99,6 +99,22 @@ fn a_later_segments_entry_goes_with_its_first_flush() {
     assert_eq!(flush().as_deref(), Some("sync"));
 }
 
+/// After a restart, thousands of logs open their files at the same time.
+#[test]
+fn only_a_new_log_flushes_its_directory_to_open_its_file() {
+    for (batches, hint) in [(0, CLEAN), (0, CRASHED), (1, CLEAN), (1, CRASHED)] {
+        let mut bench = Bench::new(config());
+        for _ in 0..batches {
+            bench.append(1, 10);
+        }
+        bench.close();
+        bench.open(config(), hint).expect("the log opens");
+        bench.append(1, 10);
+        let DiskKind::Create { durable, .. } = bench.take()[0].kind else { panic!("not opened") };
+        assert_eq!(durable, batches == 0, "{hint:?}");
+    }
+}
+
 #[test]
 fn a_segment_rolls_when_its_batches_are_old() {
     let mut bench = Bench::new(LogConfig { segment_ms: 100, ..config() });
