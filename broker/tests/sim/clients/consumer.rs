@@ -153,7 +153,7 @@ impl Consumer {
         let offsets = read.fetch_offset..next;
         let aborted = &data.aborted_transactions;
         let marks = [read.log_start, read.last_stable, read.high_watermark];
-        tracing::debug!(?sent, ?of, self.read_committed, ?offsets, ?marks, ?aborted, "fetch");
+        tracing::debug!(port, ?sent, ?of, self.read_committed, ?offsets, ?marks, ?aborted, "fetch");
         self.positions.insert(of, next);
         client.history().reads.entry(of).or_default().push(read);
     }
