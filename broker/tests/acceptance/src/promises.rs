@@ -6,7 +6,7 @@ use ringlog_testkit::machine::Machine;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::results_folder::results_folder;
 use ringlog_testkit::table::{Table, significant};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, TemporaryFolder, process};
 use serde::Serialize;
 
 /// One line of a result.
@@ -41,6 +41,9 @@ impl Promises {
             if self.drops_limits { (String::new(), true) } else { (promise, is_kept) };
         let mark = if is_kept { "" } else { "   BROKEN" };
         println!("  {what}: {found} {promise}{mark}");
+        if !is_kept {
+            TemporaryFolder::keep_as_evidence();
+        }
         self.rows.push(Row { part: self.part, what: what.into(), found, promise, is_kept });
     }
 

@@ -7,11 +7,23 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::Failure;
 
-/// A folder that is removed with its contents when this is dropped, unless `PERF_KEEP` is set.
+/// How often [`TemporaryFolder::keep_as_evidence`] was called.
+static FAILURES: AtomicU32 = AtomicU32::new(0);
+
+/// A folder that is removed with its contents when this is dropped, unless `PERF_KEEP` is set or
+/// it is [evidence](TemporaryFolder::keep_as_evidence).
 #[derive(Debug)]
-pub struct TemporaryFolder(PathBuf);
+pub struct TemporaryFolder {
+    path: PathBuf,
+    failures_before: u32,
+}
 
 impl TemporaryFolder {
+    /// Keeps all folders that this process has now, because a check has failed.
+    pub fn keep_as_evidence() {
+        FAILURES.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Picks an unused path among the system's temporary files. The folder is not created.
     pub fn fresh() -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
@@ -22,20 +34,20 @@ impl TemporaryFolder {
     /// Like [`TemporaryFolder::fresh`], and creates the folder.
     pub fn empty() -> Self {
         let folder = Self::fresh();
-        fs::create_dir(&folder.0).expect("a temporary folder");
+        fs::create_dir(&folder.path).expect("a temporary folder");
         folder
     }
 
     /// Uses `path`, and removes any folder that is already there.
     pub fn at(path: PathBuf) -> Self {
         let _ = fs::remove_dir_all(&path);
-        Self(path)
+        Self { path, failures_before: FAILURES.load(Ordering::Relaxed) }
     }
 
     /// Creates `parent/name-PID`, empty.
     pub fn new(parent: &Path, name: &str) -> Result<Self, Failure> {
         let folder = Self::at(Self::path_in(parent, name));
-        fs::create_dir(&folder.0)?;
+        fs::create_dir(&folder.path)?;
         Ok(folder)
     }
 
@@ -46,12 +58,12 @@ impl TemporaryFolder {
 
     /// The folder's path.
     pub fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
     /// Writes a file and creates the folders above it. Returns the file's path.
     pub fn write(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
-        let path = self.0.join(name);
+        let path = self.path.join(name);
         fs::create_dir_all(path.parent().expect("the file is in a folder")).expect("a folder");
         fs::write(&path, content).expect("a file");
         path
@@ -60,14 +72,14 @@ impl TemporaryFolder {
     /// The relative path and size of every file in the directory tree, sorted by path.
     pub fn files(&self) -> Vec<(String, u64)> {
         let mut found = Vec::new();
-        collect(&self.0, &self.0, &mut found);
+        collect(&self.path, &self.path, &mut found);
         found.sort();
         found
     }
 
     /// The content of every file, by its relative path.
     pub fn contents(&self) -> BTreeMap<String, Vec<u8>> {
-        let read = |name: &String| fs::read(self.0.join(name)).expect("a file");
+        let read = |name: &String| fs::read(self.path.join(name)).expect("a file");
         self.files().iter().map(|(name, _)| (name.clone(), read(name))).collect()
     }
 }
@@ -87,8 +99,10 @@ fn collect(root: &Path, dir: &Path, found: &mut Vec<(String, u64)>) {
 
 impl Drop for TemporaryFolder {
     fn drop(&mut self) {
-        if std::env::var_os("PERF_KEEP").is_none() {
-            let _ = fs::remove_dir_all(&self.0);
+        if FAILURES.load(Ordering::Relaxed) > self.failures_before {
+            println!("  the files of the failed check stay in {}", self.path.display());
+        } else if std::env::var_os("PERF_KEEP").is_none() {
+            let _ = fs::remove_dir_all(&self.path);
         }
     }
 }
