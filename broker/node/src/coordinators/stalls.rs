@@ -10,7 +10,8 @@
 //! A new leader cannot be sure of that until its high watermark has passed the records that it had
 //! at its election. Until then it only contributes to lists, which would otherwise hide the groups
 //! and transactions of all other partitions too. As in Kafka, a leader that has not learned of its
-//! successor still answers queries from its own committed state.
+//! successor still answers queries from its own committed state. But once a write has timed out, it
+//! returns no stable offsets, because a consumer that went back to them would repeat transactions.
 
 use ringlog_coordinators::{Answer, Event, QueryKind, Ticket, group};
 use ringlog_metadata::internal_topics::Kind;
@@ -141,15 +142,20 @@ impl Coordinators {
         if !is_stalled || read < Some(partition.high_watermark()) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
+        // The controller has confirmed a small ISR. After a timeout, another broker may lead.
+        let may_be_replaced = !partition.is_under_min_isr();
         match (event.query(), &event) {
             (Some(QueryKind::Lookup), _) if partition.is_high_watermark_stale() => {
                 Err(ErrorCode::CoordinatorNotAvailable)
             }
+            (_, Event::Group(group::Event::Fetch(_, fetch)))
+                if fetch.require_stable && may_be_replaced =>
+            {
+                Err(ErrorCode::CoordinatorNotAvailable)
+            }
             (Some(_), _) => Ok(coordinator.machine.query(event, clock(cx), topics)),
-            // The Heartbeat handler turns this code into success, so members keep consuming. A
-            // stall caused by a timeout does not get this code, because another broker may be the
-            // coordinator by now.
-            (None, Event::Group(group::Event::Heartbeat(..))) if partition.is_under_min_isr() => {
+            // The Heartbeat handler turns this code into success, so members keep consuming.
+            (None, Event::Group(group::Event::Heartbeat(..))) if !may_be_replaced => {
                 Err(ErrorCode::CoordinatorLoadInProgress)
             }
             (None, _) => Err(ErrorCode::CoordinatorNotAvailable),

@@ -56,18 +56,36 @@ fn error_of(response: &impl Message) -> ErrorCode {
     response.errors().into_iter().find(|it| !it.is_none()).unwrap_or(ErrorCode::None)
 }
 
-async fn commit(story: &Story, group: &str, committed_offset: i64) -> ErrorCode {
+async fn commit(story: &Story, group: &str, offset: i64) -> ErrorCode {
+    commit_at(story, 1, group, offset).await
+}
+
+async fn commit_at(story: &Story, broker: i32, group: &str, committed_offset: i64) -> ErrorCode {
     use offset_commit::*;
     let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
     let topic_id = story.topic_id("orders");
     let topics = vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }];
     let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
-    error_of(&ask::<OffsetCommitResponse>(story, 1, seconds(7), &API, request).await)
+    error_of(&ask::<OffsetCommitResponse>(story, broker, seconds(7), &API, request).await)
 }
 
 async fn fetch_offset(story: &Story, broker: i32, group: &str) -> Result<i64, ErrorCode> {
+    fetch_with(story, broker, requests::offset_fetch(group)).await
+}
+
+/// Asks as a consumer does that wants to go on from the offset.
+async fn fetch_stable_offset(story: &Story, broker: i32, group: &str) -> Result<i64, ErrorCode> {
+    let mut request = requests::offset_fetch(group);
+    request.require_stable = true;
+    fetch_with(story, broker, request).await
+}
+
+async fn fetch_with(
+    story: &Story,
+    broker: i32,
+    request: offset_fetch::OffsetFetchRequest,
+) -> Result<i64, ErrorCode> {
     use offset_fetch::*;
-    let request = requests::offset_fetch(group);
     let response: OffsetFetchResponse = ask(story, broker, seconds(1), &API, request).await;
     match error_of(&response) {
         ErrorCode::None => Ok(response.groups[0].topics[0].partitions[0].committed_offset),
@@ -135,6 +153,7 @@ fn groups_below_min_isr_are_served_as_far_as_they_are_committed() {
 
         assert_eq!(groups(&story, 1, seconds(1)).await, [OLD, UNAFFECTED]);
         assert_eq!(fetch_offset(&story, 1, OLD).await, Ok(1));
+        assert_eq!(fetch_stable_offset(&story, 1, OLD).await, Ok(1));
         assert_eq!(describe_group(&story, OLD).await, ErrorCode::None);
         assert_eq!(describe_group(&story, NEW).await, ErrorCode::GroupIdNotFound);
         assert_eq!(send_heartbeat(&story, OLD).await, ErrorCode::None);
@@ -191,6 +210,29 @@ fn a_new_leader_that_cannot_tell_what_is_committed_returns_no_offset() {
         story.start(1).await;
         sim::sleep(seconds(20)).await;
         assert_eq!(fetch_offset(&story, 2, OLD).await, Ok(2));
+    });
+}
+
+#[test]
+fn a_replaced_coordinator_whose_write_has_timed_out_returns_no_stable_offset() {
+    tell(Setup::DEFAULT, async |story| {
+        story.create_topic("orders", 1, &[1, 2], &[]).await;
+        story.create_assigned(OFFSETS_TOPIC, &[&[1, 2, 3], &[1, 2, 3]], &[]).await;
+        sim::sleep(seconds(2)).await;
+        assert_eq!(commit(&story, OLD, 1).await, ErrorCode::None);
+        story.cut_off(story.broker(1), seconds(300));
+        for other in [2, 3] {
+            let ip = |id| story.broker(id).machine.ip();
+            sim::partition(ip(1), ip(other), seconds(300));
+        }
+        let unavailable = ErrorCode::CoordinatorNotAvailable;
+        assert_eq!(commit(&story, OLD, 2).await, unavailable);
+        story.wait_until("broker 2 leads", || story.leader(OFFSETS_TOPIC) == 2).await;
+        sim::sleep(seconds(2)).await;
+        assert_eq!(commit_at(&story, 2, OLD, 2).await, ErrorCode::None);
+
+        assert_eq!(fetch_stable_offset(&story, 1, OLD).await, Err(unavailable));
+        assert_eq!(fetch_stable_offset(&story, 2, OLD).await, Ok(2));
     });
 }
 
