@@ -85,11 +85,6 @@ fn unfinished(history: &History) -> BTreeSet<(Partition, i64)> {
             all.remove(&(it.partition, it.offset));
         }
     }
-    // The group may have skipped records whose deletion a change of leader has then undone.
-    let failed = history.record_deletions.iter().filter(|it| it.acknowledged.is_none());
-    for deletion in failed.filter(|_| history.is_replicated) {
-        all.retain(|&(of, offset)| of != deletion.partition || offset >= deletion.before);
-    }
     all
 }
 
