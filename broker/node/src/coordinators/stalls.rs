@@ -142,7 +142,7 @@ impl Coordinators {
         if !is_stalled || read < Some(partition.high_watermark()) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        // The controller has confirmed a small ISR. After a timeout, another broker may lead.
+        // With enough in-sync replicas, the stall is a timeout, so this broker may be cut off.
         let may_be_replaced = !partition.is_under_min_isr();
         match (event.query(), &event) {
             (Some(QueryKind::Lookup), _) if partition.is_high_watermark_stale() => {
