@@ -91,6 +91,9 @@ pub enum Event {
     },
     /// Topics were deleted, so their offsets must be deleted too.
     TopicsDeleted(Vec<DeletedTopic>),
+    /// Writes a record that changes nothing. Later answers wait until it is replicated, which
+    /// proves that no other broker had become the coordinator before this event.
+    ConfirmLeadership,
     /// An event for a share group.
     Share(share::Event),
 }

@@ -223,6 +223,7 @@ impl Groups {
                 self.offsets.end_transaction(producer_id, committed, &mut self.meter);
             }
             Event::TopicsDeleted(deleted) => self.topics_deleted(now_ms, deleted),
+            Event::ConfirmLeadership => self.decide(vec![records::no_op()], &mut out),
             Event::Share(event) => self.share_step(now, event, &mut out),
         }
         out

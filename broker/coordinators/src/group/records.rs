@@ -23,6 +23,12 @@ pub(crate) fn offset(
     GroupRecord::OffsetCommit { key, value }
 }
 
+/// A record without effect, also in Apache Kafka: the tombstone of an offset that nobody can
+/// commit, because no topic has an empty name. All have one key, so compaction removes them.
+pub(crate) fn no_op() -> GroupRecord {
+    offset("ringlog-no-op", "", 0, None)
+}
+
 /// The record of a classic group, or its tombstone if `value` is `None`.
 pub(crate) fn group(group: &str, value: Option<GroupMetadataValue>) -> GroupRecord {
     GroupRecord::GroupMetadata { key: GroupMetadataKey { group: group.to_owned() }, value }

@@ -311,14 +311,25 @@ impl Coordinators {
             return self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
         }
         self.keep_query(cx, ticket, &event);
-        let is_under_min_isr =
-            cx.logs.get(log_key).is_some_and(|it| it.partition.is_under_min_isr());
+        let partition = cx.logs.get(log_key).map(|it| &it.partition);
+        let is_under_min_isr = partition.is_some_and(|it| it.is_under_min_isr());
+        let is_replicated = partition.is_some_and(|it| !it.followers().is_empty());
         match event {
-            // A commit's records would stall the log, and so the heartbeats of all its groups.
-            Event::Group(group::Event::Commit(..) | group::Event::TxnCommit(..))
-                if is_under_min_isr =>
-            {
+            // The records of these would stall the log, and so the heartbeats of all its groups.
+            Event::Group(
+                group::Event::Commit(..)
+                | group::Event::TxnCommit(..)
+                | group::Event::Fetch(_, group::Fetch { require_stable: true, .. }),
+            ) if is_under_min_isr => {
                 self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+            }
+            // A replaced coordinator's offsets would make a consumer repeat committed transactions.
+            Event::Group(group::Event::Fetch(_, group::Fetch { require_stable: true, .. }))
+                if is_replicated =>
+            {
+                let confirmation = Event::Group(group::Event::ConfirmLeadership);
+                self.decide(cx, log_key, |it, at| it.step(confirmation, at));
+                self.decide_for(cx, log_key, Some(ticket), |it, at| it.step(event, at));
             }
             Event::Share(..) if is_under_min_isr && event.query().is_none() => {
                 self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))

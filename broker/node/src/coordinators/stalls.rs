@@ -10,8 +10,8 @@
 //! A new leader cannot be sure of that until its high watermark has passed the records that it had
 //! at its election. Until then it only contributes to lists, which would otherwise hide the groups
 //! and transactions of all other partitions too. As in Kafka, a leader that has not learned of its
-//! successor still answers queries from its own committed state. But once a write has timed out, it
-//! returns no stable offsets, because a consumer that went back to them would repeat transactions.
+//! successor still answers queries from its own committed state. Stable offsets are the exception:
+//! they need a [replicated write](group::Event::ConfirmLeadership), so a stalled log has none.
 
 use ringlog_coordinators::{Answer, Event, QueryKind, Ticket, group};
 use ringlog_metadata::internal_topics::Kind;
@@ -148,9 +148,7 @@ impl Coordinators {
             (Some(QueryKind::Lookup), _) if partition.is_high_watermark_stale() => {
                 Err(ErrorCode::CoordinatorNotAvailable)
             }
-            (_, Event::Group(group::Event::Fetch(_, fetch)))
-                if fetch.require_stable && may_be_replaced =>
-            {
+            (_, Event::Group(group::Event::Fetch(_, fetch))) if fetch.require_stable => {
                 Err(ErrorCode::CoordinatorNotAvailable)
             }
             (Some(_), _) => Ok(coordinator.machine.query(event, clock(cx), topics)),

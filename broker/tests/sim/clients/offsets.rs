@@ -78,8 +78,7 @@ pub async fn fetch(client: &mut Client, group: &'static str, version: i16) -> Ou
         if found.error_code.is_none() {
             let span = sent..sim::elapsed();
             let commit = found.committed_offset.try_into().ok();
-            let may_be_stale = client.target.may_be_deposed(port, sent);
-            let fetched = FetchedOffset { group, partition, span, commit, may_be_stale };
+            let fetched = FetchedOffset { group, partition, span, commit };
             client.history().fetched_offsets.push(fetched);
         }
         outcome = outcome.and(Failure::of(found.error_code));

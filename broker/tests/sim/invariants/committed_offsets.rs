@@ -44,7 +44,7 @@ pub fn check(history: &History) {
         let found = fetched.commit;
         let latest = history.commits.iter().rposition(is_binding);
         assert!(
-            found >= latest || fetched.may_be_stale,
+            found >= latest,
             "committed_offsets: {group} has {found:?} for {partition:?} at {at:?}, not {latest:?}"
         );
     }
