@@ -174,6 +174,9 @@ impl Workload {
         self.movements.await_lines(2 * sent, || cluster.check_alive())?;
         let followed = self.movements.finish()?;
         drop(self.clients);
+        // A transfer that is stored twice would otherwise look like a fault of the transactions.
+        let stored = read_topic(&self.programs, cluster, "transfers")?;
+        promises.exactly("transfers stored", stored.lines().count() as u64, sent);
         let folder = cluster.folder();
         let address = cluster.any_address();
         let read = self.programs.read_again(address, folder, "movements", &followed, promises)?;
@@ -221,9 +224,7 @@ impl Workload {
                 require(read >= sent, format!("the {name} group has read {read} of {sent}"))
             })
         })?;
-        let command = self.programs.python("read", cluster.bootstrap(), &["--topic", "sequences"]);
-        let reader = Subprocess::start("read-sequences", &command, cluster.folder())?;
-        let stored = reader.finish(std::time::Duration::from_secs(90))?;
+        let stored = read_topic(&self.programs, cluster, "sequences")?;
         for line in stored.lines() {
             // The key, between the offset and the value, is empty.
             self.history.push(&format!("read\tat the end\t{}", line.replace("\t\t", "\t")))?;
@@ -239,6 +240,13 @@ impl Workload {
         promises.exactly("records at a wrong offset, commits lost", violations.len() as u64, 0);
         Ok(())
     }
+}
+
+/// The committed records of a topic, one in each line.
+fn read_topic(programs: &Programs, cluster: &Cluster<'_>, topic: &str) -> Result<String, Failure> {
+    let command = programs.python("read", cluster.bootstrap(), &["--topic", topic]);
+    let reader = Subprocess::start(&format!("read-{topic}"), &command, cluster.folder())?;
+    reader.finish(std::time::Duration::from_secs(90))
 }
 
 fn finish_bulk(
