@@ -726,6 +726,9 @@ impl<M: Memory> Partition<M> {
         }
         if before > self.log.log_start_offset() {
             self.log.advance_log_start(before);
+            if let State::Leader(leader) = &mut self.state {
+                leader.deleting_below = before;
+            }
             self.wake_all(out);
         }
         Ok(self.log.log_start_offset())

@@ -167,11 +167,11 @@ impl Hosted {
             || self.reported.log_start != log.log_start_offset()
     }
 
-    /// Whether this is a follower that waits for its log start offset to reach the checkpoint file.
+    /// Whether this replica waits for its log start offset to reach the checkpoint file.
     pub fn has_unsaved_start(&self) -> bool {
         let partition = &self.partition;
-        partition.followed().is_some()
-            && partition.saved_log_start < partition.log.log_start_offset()
+        (partition.is_leader() || partition.followed().is_some())
+            && partition.saved_log_start < partition.requested_log_start()
     }
 
     /// Whether the log is about to leave the table for the last step of its move.

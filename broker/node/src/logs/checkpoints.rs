@@ -252,7 +252,10 @@ impl Files {
         for (shard, waiter) in self.in_write.drain(..) {
             let refusal = |entry| Answered { entry, result: Err(ErrorCode::KafkaStorageError) };
             let message = match waiter {
-                AfterCheckpoint::Deletions { request, entries } => {
+                AfterCheckpoint::Deletions { request, entries, starts } => {
+                    if is_saved {
+                        cx.post(shard, Message::LogStartsSaved(starts));
+                    }
                     let refused = entries.into_iter().filter(|_| !is_saved);
                     Message::Answers { request, answers: refused.map(refusal).collect() }
                 }

@@ -190,13 +190,13 @@ pub struct Answered {
 /// What waits for the checkpoint files to be written.
 #[derive(Debug)]
 pub enum AfterCheckpoint {
-    /// The given entries of a DeleteRecords request.
-    Deletions { request: PartitionCallKey, entries: Vec<u32> },
+    /// The given entries of a DeleteRecords request, and the log start offsets of their logs.
+    Deletions { request: PartitionCallKey, entries: Vec<u32>, starts: Vec<(LogKey, i64)> },
     /// The truncation of a follower's log in this directory.
     Truncation(DirIndex, TopicPartition),
     /// The last step of the move of the log that had this key.
     Move(LogKey),
-    /// The followers with these keys, which then report these log start offsets to their leaders.
+    /// The replicas with these keys and log start offsets. Followers then report those.
     LogStarts(Vec<(LogKey, i64)>),
 }
 
@@ -299,7 +299,7 @@ pub enum Message {
     CheckpointsSaved(DirIndex, TopicPartition, bool),
     /// The same for an [`AfterCheckpoint::Move`].
     MovePrepared(LogKey, bool),
-    /// The checkpoint files have the offsets of an [`AfterCheckpoint::LogStarts`].
+    /// The checkpoint files have these log start offsets.
     LogStartsSaved(Vec<(LogKey, i64)>),
 }
 

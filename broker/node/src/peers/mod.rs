@@ -130,8 +130,7 @@ impl Peers {
         }
     }
 
-    /// Lets the followers with these keys report these log start offsets, which are now on the
-    /// disk.
+    /// Notes that these log start offsets are on the disk, and lets followers report them.
     pub fn log_starts_saved(&mut self, cx: &mut Context<'_>, starts: Vec<(LogKey, i64)>) {
         for (log_key, log_start) in starts {
             let Some(hosted) = cx.logs.get_mut(log_key) else { continue };

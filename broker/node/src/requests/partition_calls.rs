@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ringlog_api::ReplyTo;
 use ringlog_api::outcome::PartitionCall;
 use ringlog_api::partitions::{
     Answer, Answers, FindEpochEnd, MarkerSource, PartitionRequest, PartitionRequests, WriteMarker,
 };
+use ringlog_api::{ReplyTo, World};
 use ringlog_coordinators::Markers;
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
@@ -77,15 +77,9 @@ struct Deletion {
 impl Deletion {
     /// The deletion's result, or `None` while it still waits for followers.
     fn outcome(&self, cx: &mut Context<'_>, log_key: LogKey) -> Option<Result<(), ErrorCode>> {
-        let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| it.partition.is_leader()) else {
-            return Some(Err(ErrorCode::NotLeaderOrFollower));
-        };
-        // An eligible leader replica can be elected without ever fetching again.
-        let metadata =
-            cx.world.image.partition(hosted.topic_partition.topic, hosted.topic_partition.index);
-        let is_awaited =
-            |id| cx.world.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
-        if hosted.partition.confirm_deletion(self.log_start, is_awaited) {
+        if !cx.logs.get(log_key).is_some_and(|it| it.partition.is_leader()) {
+            Some(Err(ErrorCode::NotLeaderOrFollower))
+        } else if cx.confirm_deletion(log_key, self.log_start, World::is_alive) {
             Some(Ok(()))
         } else {
             (self.deadline_ms <= cx.core.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))
@@ -395,16 +389,19 @@ impl PartitionCalls {
         deletions: Vec<(u32, LogKey)>,
     ) {
         let mut by_dir = BTreeMap::<_, Vec<_>>::new();
-        for (entry, log_key) in &deletions {
-            by_dir.entry(cx.logs.dir_of(*log_key)).or_default().push(*entry);
+        for &(entry, log_key) in &deletions {
+            let log_start =
+                cx.logs.get(log_key).map_or(0, |it| it.partition.log.log_start_offset());
+            by_dir.entry(cx.logs.dir_of(log_key)).or_default().push((entry, (log_key, log_start)));
         }
         self.pending.add_parts(request, by_dir.len());
         let log_keys: BTreeSet<_> = deletions.into_iter().map(|(_, log_key)| log_key).collect();
         let report = |log_key| Some(cx.logs.get_mut(log_key)?.report_offsets());
         let ends = log_keys.into_iter().filter_map(report).collect();
         cx.post(ShardId::FIRST, Message::RecoveryPoints(ends));
-        for (dir, entries) in by_dir {
-            let after = AfterCheckpoint::Deletions { request, entries };
+        for (dir, deletions) in by_dir {
+            let (entries, starts) = deletions.into_iter().unzip();
+            let after = AfterCheckpoint::Deletions { request, entries, starts };
             cx.post(ShardId::FIRST, Message::SaveCheckpoints(dir, after));
         }
     }

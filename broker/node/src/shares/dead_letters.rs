@@ -195,6 +195,9 @@ fn originals(
     fetches: &mut Fetches,
     all: &mut Vec<Letter>,
 ) -> Result<Option<Vec<Slice>>, MailError> {
+    if hosted.may_come_back(cx, all[0].offset) {
+        return Err(MailError::NotReadableYet);
+    }
     let log_start = cx.logs.get(hosted.log_key).map_or(0, |it| it.partition.earliest_offset());
     if all[0].offset < log_start {
         all.retain(|letter| letter.offset < log_start);

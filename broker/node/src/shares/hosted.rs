@@ -283,8 +283,23 @@ impl Hosted {
     fn next_offset(&mut self, cx: &mut Context<'_>) -> Option<i64> {
         let end =
             cx.logs.get(self.log_key)?.partition.readable_offset(self.settings.isolation_level);
-        let is_reading = matches!(self.disk_read, DiskRead::Open);
-        self.call(cx, SharePartition::next_offset)?.filter(|next| *next < end && !is_reading)
+        let must_wait = matches!(self.disk_read, DiskRead::Open) || self.awaits_deletion(cx);
+        self.call(cx, SharePartition::next_offset)?.filter(|next| *next < end && !must_wait)
+    }
+
+    /// Whether the group has unfinished records that [may come back](Hosted::may_come_back). It
+    /// can neither deliver nor skip them.
+    fn awaits_deletion(&self, cx: &mut Context<'_>) -> bool {
+        matches!(&self.stage, Stage::Ready(it) if self.may_come_back(cx, it.in_flight().start))
+    }
+
+    /// Whether DeleteRecords has removed the record at `offset` here, but a crash or an election
+    /// could still undo that.
+    pub fn may_come_back(&self, cx: &mut Context<'_>, offset: i64) -> bool {
+        let Some(log) = cx.logs.get(self.log_key) else { return false };
+        let start = log.partition.requested_log_start();
+        offset < start
+            && (log.has_unsaved_start() || !cx.confirm_deletion(self.log_key, start, |_, _| false))
     }
 
     /// A read from the disk that began at offset `from` has ended.
@@ -307,6 +322,9 @@ impl Hosted {
         budget: &mut FetchBudget,
         portion: &mut Portion,
     ) -> bool {
+        if self.awaits_deletion(cx) {
+            return false;
+        }
         let log_start = cx.logs.get(self.log_key).map_or(0, |it| it.partition.earliest_offset());
         self.run(cx, tally, |machine, _| machine.skip_to(log_start));
         let mut previous = None;

@@ -160,6 +160,8 @@ pub struct Leader {
     start_offset: i64,
     /// DeleteRecords may have confirmed that the records below this offset are gone.
     deleted_below: i64,
+    /// DeleteRecords may have been asked to delete the records below this offset.
+    pub(super) deleting_below: i64,
     followers: Vec<Replica>,
     /// The members of the undecided proposal, if there is one.
     proposed: Option<Vec<(i32, i64)>>,
@@ -181,6 +183,7 @@ impl Leader {
             partition_epoch: -1,
             start_offset,
             deleted_below,
+            deleting_below: deleted_below,
             followers: Vec::new(),
             proposed: None,
             is_sent: false,
@@ -266,6 +269,15 @@ impl<M: Memory> Partition<M> {
     /// Whether this node leads, and the follower `id` is in the ISR according to the metadata.
     pub fn is_in_sync(&self, id: i32) -> bool {
         self.followers().iter().any(|follower| follower.id == id && follower.is_in_sync)
+    }
+
+    /// The log start offset that other replicas or requests may be waiting for. On a leader, this
+    /// leaves out what retention has removed since its election.
+    pub fn requested_log_start(&self) -> i64 {
+        match &self.state {
+            State::Leader(leader) => leader.deleting_below.min(self.log.log_start_offset()),
+            State::Follower(_) => self.log.log_start_offset(),
+        }
     }
 
     /// Whether this leader may confirm that the records below `offset` are deleted. That needs the

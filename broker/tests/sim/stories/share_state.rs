@@ -4,14 +4,15 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use ringlog_api::share_state::{Initialize, StateApi, Summary, Write};
+use ringlog_client::requests;
 use ringlog_coordinators::share::state::{StateRequest, StoredState};
 use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
 use ringlog_metadata::names::SHARE_STATE_TOPIC;
 use ringlog_shard::sim::{self, Crash};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{
-    alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets,
-    share_acknowledge, share_fetch,
+    alter_share_group_offsets, delete_records, delete_share_group_offsets,
+    describe_share_group_offsets, share_acknowledge, share_fetch,
 };
 use ringlog_wire::message::Message;
 
@@ -95,9 +96,10 @@ async fn work(story: &Story, group: &str) -> Vec<(i64, i16)> {
         ..Default::default()
     };
     let response: ShareFetchResponse = client.call(&API, 2, &fetch).await.unwrap();
-    let acquired = &checked(response).unwrap().responses[0].partitions[0].acquired_records;
-    let jobs = Vec::from_iter(acquired.iter().flat_map(|it| {
-        (it.first_offset..=it.last_offset).map(|offset| (offset, it.delivery_count))
+    let partitions = checked(response).unwrap().responses.into_iter().flat_map(|it| it.partitions);
+    let acquired = partitions.flat_map(|it| it.acquired_records);
+    let jobs = Vec::from_iter(acquired.flat_map(|it| {
+        (it.first_offset..=it.last_offset).map(move |offset| (offset, it.delivery_count))
     }));
     let batches = jobs.iter().map(|job @ &(offset, _)| AcknowledgementBatch {
         first_offset: offset,
@@ -115,6 +117,42 @@ async fn work(story: &Story, group: &str) -> Vec<(i64, i16)> {
         client.call(&share_acknowledge::API, 2, &close).await.unwrap();
     assert_eq!(response.errors(), []);
     jobs
+}
+
+/// Gives the group `g` three jobs. Broker 1 deletes two of them, but broker 2 does not hear of that
+/// for 35 seconds.
+async fn delete_jobs_in_part(story: &Story) {
+    use delete_records::*;
+    prepare(story, &[3]).await;
+    assert_eq!(reset(story, "g", 0).await, Ok(()));
+    for _ in 0..3 {
+        story.produce(JOBS, "job").await;
+    }
+    sim::partition(story.broker(1).machine.ip(), story.broker(2).machine.ip(), seconds(35));
+    let request = requests::delete_records(JOBS, [(0, 2)], 100);
+    let response = story.call::<DeleteRecordsResponse>(1, &API, API.max, &request).await;
+    assert_eq!(response.unwrap().errors(), [ErrorCode::RequestTimedOut]);
+}
+
+#[test]
+fn a_group_gets_the_jobs_whose_deletion_a_new_leader_has_undone() {
+    tell(Setup::DEFAULT, async |story| {
+        delete_jobs_in_part(&story).await;
+        assert_eq!(work(&story, "g").await, []);
+        story.kill(1);
+        story.wait_until("broker 2 leads", || story.leader(JOBS) == 2).await;
+        sim::sleep(seconds(2)).await;
+        assert_eq!(work(&story, "g").await, [(0, 1), (1, 1), (2, 1)]);
+    });
+}
+
+#[test]
+fn a_waiting_group_skips_deleted_jobs_when_the_last_replica_has_deleted_them() {
+    tell(Setup::DEFAULT, async |story| {
+        delete_jobs_in_part(&story).await;
+        sim::sleep(seconds(30)).await;
+        assert_eq!(work(&story, "g").await, [(2, 1)]);
+    });
 }
 
 #[test]
