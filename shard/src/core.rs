@@ -372,6 +372,17 @@ impl<M: Send + 'static> Core<M> {
         self.end(conn, CloseReason::Local);
     }
 
+    /// Like [`Core::abort`], but also takes back the output that the kernel has not delivered. The
+    /// kernel would otherwise go on trying for minutes.
+    pub fn revoke(&mut self, conn: ConnId) {
+        if let Some(found) = self.conns.get(conn)
+            && found.socket.unacknowledged_bytes() > 0
+        {
+            found.socket.reset();
+        }
+        self.abort(conn);
+    }
+
     /// Connects to a peer. [`crate::Service::connected`] or [`crate::Service::closed`] reports the
     /// outcome. Output that is queued before then is sent once the connection is established.
     pub fn connect(&mut self, to: SocketAddr) -> io::Result<ConnId> {

@@ -576,7 +576,9 @@ impl Link {
     /// Closes the connection. `fault` says what the peer did wrong, if anything.
     pub fn abort<M: Send + 'static>(&mut self, core: &mut Core<M>, fault: Option<String>) {
         if let Some(conn) = self.conn {
-            core.abort(conn);
+            // A request must not arrive after its repetition on the next connection. A late marker
+            // of transaction version 1 would end its producer's next transaction.
+            core.revoke(conn);
             self.state = State::Closing(fault);
         }
     }

@@ -15,6 +15,7 @@ mod grow;
 pub(super) mod harness;
 mod history;
 mod image;
+mod late_marker;
 mod log_dirs;
 mod migrate;
 mod monitoring;
@@ -71,6 +72,8 @@ pub enum Experiment {
     Saturation(saturation::Arguments),
     /// Kills, pauses, network faults and slow disks under load (needs root, iproute2 and nftables)
     Chaos(chaos::Arguments),
+    /// Hold up a transaction marker, which must not end the next transaction (needs root)
+    LateMarker,
     /// Rate, latency and CPU of three Ringlogs, against three Apache brokers or against Fetch
     Bench(bench::Arguments),
     /// Check the lag, the alerts and the dashboard with a real Prometheus (needs root)
@@ -103,6 +106,7 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::Image => ("image", image::run(place, &mut promises)),
         Experiment::Saturation(it) => ("saturation", saturation::run(place, it, &mut promises)),
         Experiment::Chaos(it) => ("chaos", chaos::run(place, it, &mut promises)),
+        Experiment::LateMarker => ("late-marker", late_marker::run(place, &mut promises)),
         Experiment::Bench(it) => (it.name(), bench::run(place, it, &mut promises)),
         Experiment::Monitoring(it) => ("monitoring", monitoring::run(place, it, &mut promises)),
         Experiment::Repair(it) => ("repair", repair::run(place, it, &mut promises)),

@@ -50,7 +50,7 @@ impl Connection {
     }
 
     /// Sends a request about `subject`, and fails if the response has any error code.
-    fn call<R: Message>(
+    pub fn call<R: Message>(
         &mut self,
         api: &Api,
         request: &impl Message,

@@ -261,13 +261,26 @@ impl Sandbox {
 
     /// For `duration`, makes the bridge drop packets that match any of the nftables expressions.
     pub fn drop_packets(&self, matches: &[String], duration: Duration) -> Result<(), Failure> {
+        self.drop_packets_during(matches, || {
+            std::thread::sleep(duration);
+            Ok(())
+        })
+    }
+
+    /// Like [`Sandbox::drop_packets`], for as long as `action` takes.
+    pub fn drop_packets_during(
+        &self,
+        matches: &[String],
+        action: impl FnOnce() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let rules: String = matches.iter().map(|it| format!("{it} drop; ")).collect();
         let chains = ["input", "forward", "output"].map(|hook| {
             format!("chain {hook} {{ type filter hook {hook} priority 0; {rules} }}; ")
         });
         process::run("nft", [format!("table bridge faults {{ {} }}", chains.concat())])?;
-        std::thread::sleep(duration);
-        process::run("nft", ["delete table bridge faults"]).map(drop)
+        let outcome = action();
+        process::run("nft", ["delete table bridge faults"])?;
+        outcome
     }
 
     /// A broker's disk.
