@@ -277,23 +277,6 @@ impl<'a> Context<'a> {
         is_open
     }
 
-    /// Whether this broker leads the log, and no follower that can be elected has the records below
-    /// `offset`. The followers for which `is_awaited` holds must have deleted them too.
-    pub fn confirm_deletion(
-        &mut self,
-        log_key: LogKey,
-        offset: i64,
-        is_awaited: impl Fn(&World, i32) -> bool,
-    ) -> bool {
-        let Some(hosted) = self.logs.get_mut(log_key) else { return false };
-        let TopicPartition { topic, index } = hosted.topic_partition;
-        let metadata = self.world.image.partition(topic, index);
-        // An eligible leader replica can be elected without ever fetching again.
-        hosted.partition.confirm_deletion(offset, |id| {
-            is_awaited(self.world, id) || metadata.is_some_and(|it| it.elr.contains(&id))
-        })
-    }
-
     /// Sends a request to the coordinator of `topic_partition`, on whichever shard it
     /// runs. `caller` gets the response, or the error if `topic_partition` is one.
     pub fn call_coordinator(

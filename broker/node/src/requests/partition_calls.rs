@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use ringlog_api::ReplyTo;
 use ringlog_api::outcome::PartitionCall;
 use ringlog_api::partitions::{
     Answer, Answers, FindEpochEnd, MarkerSource, PartitionRequest, PartitionRequests, WriteMarker,
 };
-use ringlog_api::{ReplyTo, World};
 use ringlog_coordinators::Markers;
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
@@ -77,9 +77,15 @@ struct Deletion {
 impl Deletion {
     /// The deletion's result, or `None` while it still waits for followers.
     fn outcome(&self, cx: &mut Context<'_>, log_key: LogKey) -> Option<Result<(), ErrorCode>> {
-        if !cx.logs.get(log_key).is_some_and(|it| it.partition.is_leader()) {
-            Some(Err(ErrorCode::NotLeaderOrFollower))
-        } else if cx.confirm_deletion(log_key, self.log_start, World::is_alive) {
+        let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| it.partition.is_leader()) else {
+            return Some(Err(ErrorCode::NotLeaderOrFollower));
+        };
+        // An eligible leader replica can be elected without ever fetching again.
+        let metadata =
+            cx.world.image.partition(hosted.topic_partition.topic, hosted.topic_partition.index);
+        let is_awaited =
+            |id| cx.world.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
+        if hosted.partition.confirm_deletion(self.log_start, is_awaited) {
             Some(Ok(()))
         } else {
             (self.deadline_ms <= cx.core.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))

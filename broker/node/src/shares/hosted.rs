@@ -296,10 +296,13 @@ impl Hosted {
     /// Whether DeleteRecords has removed the record at `offset` here, but a crash or an election
     /// could still undo that.
     pub fn may_come_back(&self, cx: &mut Context<'_>, offset: i64) -> bool {
-        let Some(log) = cx.logs.get(self.log_key) else { return false };
-        let start = log.partition.requested_log_start();
-        offset < start
-            && (log.has_unsaved_start() || !cx.confirm_deletion(self.log_key, start, |_, _| false))
+        if cx.logs.get(self.log_key).is_none_or(|it| offset >= it.partition.requested_log_start()) {
+            return false;
+        }
+        cx.logs.get_mut(self.log_key).is_some_and(|log| {
+            let metadata = cx.world.image.partition(self.name.topic, self.name.partition);
+            log.partition.may_undo_deletion(metadata.map_or(&[], |it| &it.elr[..]))
+        })
     }
 
     /// A read from the disk that began at offset `from` has ended.

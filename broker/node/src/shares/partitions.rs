@@ -416,13 +416,13 @@ impl SharePartitions {
     ) {
         let Some(hosted) = self.all.get_mut(key) else { return };
         let Stage::Seeking { state_epoch, end } = hosted.stage else { return };
+        let start = if found.offset >= 0 { found.offset } else { end };
         let wants_old_records = hosted.settings.auto_offset_reset != OffsetReset::Latest;
         hosted.stage = match found.error {
-            ErrorCode::None if wants_old_records && hosted.may_come_back(cx, 0) => {
+            ErrorCode::None if wants_old_records && hosted.may_come_back(cx, start - 1) => {
                 Stage::Failed(None)
             }
             ErrorCode::None => {
-                let start = if found.offset >= 0 { found.offset } else { end };
                 Stage::Ready(Box::new(SharePartition::starting_at(state_epoch, start)))
             }
             code @ ErrorCode::CorruptMessage => Stage::Failed(Some(code)),

@@ -280,6 +280,16 @@ impl<M: Memory> Partition<M> {
         }
     }
 
+    /// Whether a crash or an election could undo [`Partition::requested_log_start`]. `eligible` are
+    /// the eligible leader replicas. They may be away for long, so they count only after a request
+    /// to this leader: the start that it has inherited may be the work of retention.
+    pub fn may_undo_deletion(&mut self, eligible: &[i32]) -> bool {
+        let start = self.requested_log_start();
+        let is_own = matches!(&self.state, State::Leader(it) if it.deleted_below < start);
+        self.saved_log_start < start
+            || !self.confirm_deletion(start, |id| is_own && eligible.contains(&id))
+    }
+
     /// Whether this leader may confirm that the records below `offset` are deleted. That needs the
     /// followers that may be in the ISR, and those for which `is_awaited` holds. The other
     /// followers then cannot join the ISR with those records.

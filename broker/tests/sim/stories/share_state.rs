@@ -156,6 +156,19 @@ fn a_waiting_group_skips_deleted_jobs_when_the_last_replica_has_deleted_them() {
 }
 
 #[test]
+fn a_new_leader_below_min_isr_serves_a_group_that_lags_behind_the_log_start() {
+    tell(Setup::DEFAULT, async |story| {
+        delete_jobs_in_part(&story).await;
+        sim::sleep(seconds(40)).await;
+        story.kill(1);
+        story.kill(2);
+        story.wait_until("broker 3 leads", || story.leader(JOBS) == 3).await;
+        sim::sleep(seconds(2)).await;
+        assert_eq!(work(&story, "g").await, [(2, 1)]);
+    });
+}
+
+#[test]
 fn the_first_call_creates_the_state_topic() {
     tell(Setup::DEFAULT, async |story| {
         prepare(&story, &[]).await;
