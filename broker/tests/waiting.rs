@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{self, FetchRequest};
@@ -126,6 +126,32 @@ fn a_read_from_the_disk_gives_as_much_as_the_consumer_allows() {
     });
 }
 
+/// Whether a fetch with `max_wait_ms` = 0 gets the records that exist at `offset`. If it does not,
+/// it must have waited for them, because the consumer would otherwise ask in a busy loop.
+fn gets_records(client: &mut Client, topic: &Topic, offset: i64) -> bool {
+    let began = Instant::now();
+    let has_records = !client.fetch(topic, 0, offset).records.unwrap().is_empty();
+    assert!(has_records || began.elapsed() > Duration::from_millis(250), "it did not wait");
+    has_records
+}
+
+#[test]
+fn a_fetch_that_does_not_wait_for_new_records_still_waits_for_memory() {
+    let broker = start(Options { memory: "128M", ..Options::default() });
+    let mut client = broker.client();
+    let topic = client.try_create_with("t", 1, &[("max.message.bytes", "30000000")]).unwrap();
+    client.append(&topic, 0, batch_of_size(16_000_000));
+    let patient = FetchRequest { max_wait_ms: 60_000, ..large_fetch(&topic, 0) };
+    let mut deaf = Vec::from_iter((0..8).map(|_| broker.client()));
+    deaf.iter_mut().for_each(|it| _ = it.send(&fetch::API, 12, &patient));
+    wait_until("the shortage has closed a connection", || {
+        gets_records(&mut client, &topic, 0);
+        closed_connections(&broker) > 0.0
+    });
+    drop(deaf);
+    wait_until("records", || gets_records(&mut client, &topic, 0));
+}
+
 #[test]
 fn consumers_that_read_slowly_or_not_at_all_stay_connected_and_hold_nobody_up() {
     let (broker, topic) = cold_backlog("64M");
@@ -150,7 +176,7 @@ fn consumers_that_read_slowly_or_not_at_all_stay_connected_and_hold_nobody_up() 
         });
         let mut client = broker.client();
         for offset in (0..480).step_by(7).cycle().take_while(|_| !is_over.load(Relaxed)) {
-            wait_until("records", || !client.fetch(&topic, 0, offset).records.unwrap().is_empty());
+            wait_until("records", || gets_records(&mut client, &topic, offset));
             thread::sleep(Duration::from_millis(20));
         }
     });

@@ -217,6 +217,17 @@ impl PendingFetch {
             && now < *self.met_opening_at.get_or_insert(now) + opening::READ_WAIT_MAX
     }
 
+    /// When the fetch stops waiting for memory. `max_wait_ms` limits the wait for new records, so a
+    /// consumer gets as long for those that exist as it gets for the disk.
+    fn memory_deadline(&self) -> Instant {
+        match self.origin {
+            Origin::Client(_) if self.isolation != Isolation::Replica => {
+                self.deadline.max(self.began + PASS_WAIT_MIN)
+            }
+            _ => self.deadline,
+        }
+    }
+
     /// Whether the fetch can be answered now (rules 45 and 46 of `wire/PROTOCOL.md`). The cheap
     /// checks come first.
     fn is_enough(&self, now: Instant) -> bool {
@@ -769,13 +780,13 @@ impl Fetches {
         }
         let Some(pending) = self.pending.get(key) else { return };
         if pending.is_short
-            && pending.deadline > now
+            && now < pending.memory_deadline()
             && !cx.world.stopping
             && pending.results.iter().all(|result| result.error.is_none() && result.bytes() == 0)
         {
             // An empty response would only make the client retry immediately.
             let again = pending.rests_until.max(now + BACKOFF);
-            self.deadlines.insert((pending.deadline.min(again), key));
+            self.deadlines.insert((pending.memory_deadline().min(again), key));
             return;
         }
         if let Origin::Shard { shard, request, pass, session } = pending.origin {
@@ -900,12 +911,12 @@ impl Fetches {
         let Origin::Client(to) = pending.origin else { return };
         let now = cx.core.now();
         if let Err(bytes) = pending.fit(cx, to.conn)
-            && now < pending.deadline
+            && now < pending.memory_deadline()
             && !cx.world.stopping
         {
             let rereading = Duration::from_millis((bytes / REREAD_BYTES_PER_MS) as u64);
             pending.rests_until = now + BACKOFF + rereading;
-            self.deadlines.insert((pending.deadline.min(pending.rests_until), key));
+            self.deadlines.insert((pending.memory_deadline().min(pending.rests_until), key));
             return;
         }
         self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, false);
