@@ -3,6 +3,9 @@
 //! Invariant: a coordinator decides only after its whole log has been replayed. The log is read by
 //! offset, as a consumer reads it, so the cleaner may replace segments meanwhile. Like a consumer,
 //! a load has to end within `delete.retention.ms`, or it may miss tombstones and markers.
+//!
+//! Loads that shared the core evenly would all end at the last moment. So only a few run at a time:
+//! first those that a client waits for, and among those the ones with the least left to read.
 
 use std::collections::VecDeque;
 
@@ -23,8 +26,10 @@ use crate::message::event::Event;
 /// The bytes that the loads of a shard replay in one turn. Their reads share this size too, because
 /// all of them can end in the same turn.
 const LOAD_BYTES: usize = 1 << 20;
-/// The least share of one load.
-const LOAD_BYTES_MIN: usize = 32 << 10;
+/// How many loads of a shard read from the disk at a time.
+const READS_MAX: usize = 4;
+/// After this many milliseconds a read no longer counts, so that a hung disk stops no other load.
+const READ_COUNTS_MS: i64 = 500;
 /// How long a failing read is retried, once per tick, before the load fails, in milliseconds.
 const READ_RETRY_MS: i64 = 10_000;
 /// The delay in milliseconds before an unreadable log is loaded again. The disk may have recovered.
@@ -37,14 +42,30 @@ impl Coordinators {
             return;
         }
         while self.replayed_bytes < LOAD_BYTES
-            && let Some(log_key) = self.paused.pop_front()
+            && self.may_resume_load()
+            && let Some(log_key) = self.most_urgent_load(cx)
         {
+            self.paused.remove(&log_key);
             self.read_on(cx, log_key);
         }
         for log_key in std::mem::take(&mut self.opened) {
             self.load(cx, log_key);
         }
         self.replayed_bytes = 0;
+    }
+
+    /// Whether a paused load waits only for its turn, and not for the reads of other loads.
+    pub(super) fn may_resume_load(&self) -> bool {
+        !self.paused.is_empty() && self.reads.len() < READS_MAX
+    }
+
+    /// The paused load that goes on next.
+    fn most_urgent_load(&self, cx: &Context<'_>) -> Option<LogKey> {
+        self.paused.iter().copied().min_by_key(|log_key| {
+            let reader = self.by_log.get(log_key)?.reader.as_ref()?;
+            let end = cx.logs.get(*log_key)?.partition.log.end_offset();
+            Some((!reader.is_awaited, end - reader.next))
+        })
     }
 
     /// Begins to load the coordinator of a log, if it has one and this node leads it.
@@ -69,7 +90,7 @@ impl Coordinators {
             machine,
             loaded_at,
             charge: cx.account.charge(Use::Coordinators, 0),
-            reader: Some(Reader { next, reading: false, failing_since_ms: None }),
+            reader: Some(Reader { next, ..Reader::default() }),
             held: VecDeque::new(),
             deadline_ms: None,
             unreplicated: None,
@@ -82,11 +103,7 @@ impl Coordinators {
 
     /// Continues to load a coordinator's log, until it has to wait for the disk or the next turn.
     pub fn read_on(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        if self.by_log.get(&log_key).is_none_or(|it| it.reader.is_none()) {
-            return;
-        }
-        let loads = self.by_log.values().filter(|it| it.reader.is_some()).count();
-        let bytes_max = (LOAD_BYTES / loads).max(LOAD_BYTES_MIN);
+        let bytes_max = LOAD_BYTES / READS_MAX;
         loop {
             let Some(coordinator) = self.by_log.get_mut(&log_key) else { return };
             let Some(reader) = &mut coordinator.reader else { return };
@@ -95,9 +112,7 @@ impl Coordinators {
                 return;
             }
             if self.replayed_bytes >= LOAD_BYTES {
-                if !self.paused.contains(&log_key) {
-                    self.paused.push_back(log_key);
-                }
+                self.paused.insert(log_key);
                 return;
             }
             let log = &hosted.partition.log;
@@ -118,9 +133,14 @@ impl Coordinators {
                     }
                 }
                 Ok(ReadPlan::Empty) => return,
+                Ok(_) if self.reads.len() >= READS_MAX => {
+                    self.paused.insert(log_key);
+                    return;
+                }
                 Ok(plan) => {
                     reader.reading = true;
                     let incarnation = coordinator.incarnation;
+                    self.reads.insert(incarnation, cx.core.steady_ms());
                     let purpose = ReadFor::Load { incarnation, from, upto, bytes_max };
                     let plan = within_a_read(plan);
                     return cx.emit(Event::Read(ColdRead { log_key, purpose, plan }));
@@ -140,6 +160,7 @@ impl Coordinators {
         from: i64,
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
+        self.reads.remove(&incarnation);
         let log_key = incarnation.log_key;
         let coordinator = self.by_log.get_mut(&log_key);
         // Ignore a read for an unloaded coordinator: its successor reads the log from the start.
@@ -154,7 +175,7 @@ impl Coordinators {
             Ok(slices) if slices.is_empty() => {}
             Ok(slices) => {
                 if self.replay(cx, log_key, from, &slices) {
-                    self.read_on(cx, log_key);
+                    self.paused.insert(log_key);
                 }
             }
             Err(ErrorCode::KafkaStorageError) if now_ms - since_ms < READ_RETRY_MS => {
@@ -232,6 +253,7 @@ impl Coordinators {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.log_pressure(cx);
         let now_ms = cx.core.steady_ms();
+        self.reads.retain(|_, began_ms| now_ms - *began_ms < READ_COUNTS_MS);
         let due = self.unread.extract_if(.., |(again_ms, _)| *again_ms <= now_ms);
         let due: Vec<_> = due.map(|(_, log_key)| log_key).collect();
         for log_key in due {
@@ -247,7 +269,9 @@ impl Coordinators {
             }
             self.watch_replication(cx, log_key);
             self.reload_if_stalled(cx, log_key);
-            self.read_on(cx, log_key);
+            if !self.paused.contains(&log_key) {
+                self.read_on(cx, log_key);
+            }
         }
     }
 

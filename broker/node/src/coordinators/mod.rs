@@ -89,10 +89,13 @@ struct Coordinator {
 }
 
 /// The progress of loading a coordinator's log.
+#[derive(Default)]
 struct Reader {
     next: i64,
     /// A read is under way.
     reading: bool,
+    /// Whether a client has asked for one of this coordinator's groups or transactions.
+    is_awaited: bool,
     /// The time since which every read has failed, in steady-clock milliseconds.
     failing_since_ms: Option<i64>,
 }
@@ -154,8 +157,10 @@ pub struct Coordinators {
     codecs: Codecs,
     /// Logs whose coordinators are to be rebuilt.
     opened: Vec<LogKey>,
-    /// Logs whose loads wait for the next turn, in their order.
-    paused: VecDeque<LogKey>,
+    /// Logs whose loads wait for the next turn, or for the reads of other loads.
+    paused: BTreeSet<LogKey>,
+    /// When each disk read of a load began, in steady-clock milliseconds.
+    reads: BTreeMap<Incarnation, i64>,
     /// The bytes that loads have replayed in this turn.
     replayed_bytes: usize,
     /// Logs that could not be read or whose coordinators have panicked, and when they are loaded
@@ -290,7 +295,7 @@ impl Coordinators {
 
     /// Whether a load or a list waits only for the next turn.
     pub fn has_work(&self) -> bool {
-        !self.opened.is_empty() || !self.paused.is_empty() || !self.lists.is_empty()
+        !self.opened.is_empty() || self.may_resume_load() || !self.lists.is_empty()
     }
 
     /// Handles the requests that have waited for producer ids, unless they have to wait on.

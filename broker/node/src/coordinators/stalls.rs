@@ -137,6 +137,9 @@ impl Coordinators {
         let topics = self.topics(cx);
         let partition = &cx.logs.get(log_key).ok_or(ErrorCode::NotCoordinator)?.partition;
         let coordinator = self.by_log.get_mut(&log_key).ok_or(ErrorCode::NotCoordinator)?;
+        if let Some(reader) = &mut coordinator.reader {
+            reader.is_awaited |= !event.visits_everything();
+        }
         let read =
             coordinator.reader.as_ref().map(|it| it.next.max(partition.log.log_start_offset()));
         if !is_stalled || read < Some(partition.high_watermark()) {
