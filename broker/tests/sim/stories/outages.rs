@@ -457,3 +457,55 @@ fn only_a_broker_that_has_the_replica_confirms_its_directory() {
         }
     });
 }
+
+/// Fills 40 coordinators' logs with one group each, and restarts the only broker on slow disks.
+/// Returns the groups while they load. The last one has the longest log.
+async fn restart_with_long_logs(story: &Story) -> Vec<String> {
+    story.create_topic("orders", 1, &[1], &[]).await;
+    story.create_topic(OFFSETS_TOPIC, 40, &[1], &[]).await;
+    sim::sleep(seconds(2)).await;
+    // Consecutive last letters give consecutive partitions.
+    let names = Vec::from_iter(('A'..).take(40).map(|last| format!("{last:x>20000}")));
+    for group in names.iter().cycle().take(20 * names.len()).chain(names.last()) {
+        assert_eq!(commit(story, group, 7).await, ErrorCode::None);
+    }
+    story.stop(1).await;
+    story.broker(1).machine.set_speed(Duration::from_millis(100), Duration::from_micros(20));
+    story.start(1).await;
+    names
+}
+
+async fn count_loaded(story: &Story, groups: &[String]) -> usize {
+    let mut count = 0;
+    for group in groups {
+        count += usize::from(fetch_offset(story, 1, group).await == Ok(7));
+    }
+    count
+}
+
+#[test]
+fn the_coordinator_that_a_client_waits_for_is_loaded_first() {
+    tell(Setup { brokers: 1, shards: 1, ..Setup::DEFAULT }, async |story| {
+        let groups = restart_with_long_logs(&story).await;
+        let deadline = sim::elapsed() + seconds(60);
+        while fetch_offset(&story, 1, &groups[39]).await != Ok(7) {
+            assert!(sim::elapsed() < deadline);
+            sim::sleep(Duration::from_millis(20)).await;
+        }
+        let loaded = count_loaded(&story, &groups).await;
+        assert!(loaded < 20, "{loaded}");
+        sim::sleep(seconds(30)).await;
+        assert_eq!(count_loaded(&story, &groups).await, 40);
+    });
+}
+
+#[test]
+fn a_hung_disk_does_not_stop_the_loads_from_another_disk() {
+    tell(Setup { brokers: 1, shards: 1, disks: 2, ..Setup::DEFAULT }, async |story| {
+        let groups = restart_with_long_logs(&story).await;
+        story.broker(1).machine.disk(1).stall(seconds(25));
+        sim::sleep(seconds(20)).await;
+        let loaded = count_loaded(&story, &groups).await;
+        assert!((20..40).contains(&loaded), "{loaded}");
+    });
+}
