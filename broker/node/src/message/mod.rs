@@ -256,8 +256,8 @@ pub enum Message {
     /// Asks the owner to read partitions. The owner answers with [`Message::Fetched`], and later
     /// sends [`Message::Wake`] or [`Message::Moved`] once when a partition has more data.
     Fetch(FetchPart),
-    /// The answer to [`Message::Fetch`].
-    Fetched { request: FetchKey, pass: u32, results: Vec<Fetched> },
+    /// The answer to [`Message::Fetch`]. `is_short` says that a read has lacked memory.
+    Fetched { request: FetchKey, pass: u32, results: Vec<Fetched>, is_short: bool },
     /// A partition that this fetch waits for has more data.
     Wake { request: FetchKey },
     /// The partitions that have changed in one turn, each as a fetch session and a position in it.

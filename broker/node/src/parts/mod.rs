@@ -335,8 +335,8 @@ impl Parts {
             }
             Message::UnackedFailed { conn, error } => fail_unacked(cx, conn, error),
             Message::Fetch(part) => fetches.serve_shard(cx, from, part),
-            Message::Fetched { request, pass, results } => {
-                fetches.fetched(cx, request, pass, results);
+            Message::Fetched { request, pass, results, is_short } => {
+                fetches.fetched(cx, request, pass, results, is_short);
             }
             Message::Wake { request } => fetches.wake_fetch(cx, request),
             Message::Moved(places) => {

@@ -155,6 +155,9 @@ pub struct PendingFetch {
     isolation: Isolation,
     began: Instant,
     deadline: Instant,
+    /// How long after `deadline` the fetch still waits for memory. `max_wait_ms` limits the wait
+    /// for new records, so a consumer gets as long for those that exist as it gets for the disk.
+    memory_grace: Duration,
     /// No pass starts before this time, except at the deadline.
     rests_until: Instant,
     /// When this pass stops waiting for the disk, if it has parts.
@@ -163,7 +166,7 @@ pub struct PendingFetch {
     met_opening_at: Option<Instant>,
     /// Whether a watched partition has changed since this pass began.
     woken: bool,
-    /// Whether this pass skipped a read for lack of read memory.
+    /// Whether this pass skipped a read for lack of read memory, on any shard.
     is_short: bool,
 }
 
@@ -192,6 +195,7 @@ impl PendingFetch {
             bytes_min: 0,
             began: cx.core.now(),
             deadline: cx.core.now() + BACKOFF,
+            memory_grace: Duration::ZERO,
             rests_until: cx.core.now(),
             cut_at: None,
             met_opening_at: None,
@@ -217,15 +221,9 @@ impl PendingFetch {
             && now < *self.met_opening_at.get_or_insert(now) + opening::READ_WAIT_MAX
     }
 
-    /// When the fetch stops waiting for memory. `max_wait_ms` limits the wait for new records, so a
-    /// consumer gets as long for those that exist as it gets for the disk.
+    /// When the fetch stops waiting for memory.
     fn memory_deadline(&self) -> Instant {
-        match self.origin {
-            Origin::Client(_) if self.isolation != Isolation::Replica => {
-                self.deadline.max(self.began + PASS_WAIT_MIN)
-            }
-            _ => self.deadline,
-        }
+        self.deadline + self.memory_grace
     }
 
     /// Whether the fetch can be answered now (rules 45 and 46 of `wire/PROTOCOL.md`). The cheap
@@ -277,6 +275,10 @@ fn plan(
         isolation,
         began: cx.core.now(),
         deadline: cx.core.now() + wait,
+        memory_grace: match isolation {
+            Isolation::Replica => Duration::ZERO,
+            _ => PASS_WAIT_MIN.saturating_sub(wait),
+        },
         rests_until: cx.core.now(),
         cut_at: None,
         met_opening_at: None,
@@ -782,7 +784,7 @@ impl Fetches {
         if pending.is_short
             && now < pending.memory_deadline()
             && !cx.world.stopping
-            && pending.results.iter().all(|result| result.error.is_none() && result.bytes() == 0)
+            && pending.results.iter().all(|result| !result.is_urgent() && result.bytes() == 0)
         {
             // An empty response would only make the client retry immediately.
             let again = pending.rests_until.max(now + BACKOFF);
@@ -889,6 +891,7 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(key) else { return };
         self.deadlines.remove(&(pending.deadline, key));
         pending.deadline = now;
+        pending.memory_grace = Duration::ZERO;
         self.resume_fetch(cx, key);
     }
 
@@ -993,8 +996,8 @@ impl Fetches {
             Some(session) => self.watch_places(cx, key, shard, session),
         }
         let Some(pending) = self.pending.remove(key) else { return };
-        let results = pending.results;
-        cx.post(shard, Message::Fetched { request, pass, results });
+        let PendingFetch { results, is_short, .. } = pending;
+        cx.post(shard, Message::Fetched { request, pass, results, is_short });
         match session {
             _ if moved.is_empty() => {}
             None => cx.post(shard, Message::Wake { request }),
@@ -1027,10 +1030,12 @@ impl Fetches {
         request: FetchKey,
         pass: u32,
         results: Vec<Fetched>,
+        is_short: bool,
     ) {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
+        pending.is_short |= is_short;
         for result in results {
             let entry = result.entry as usize;
             pending.results[entry] = result;
