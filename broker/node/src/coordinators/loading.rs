@@ -28,7 +28,8 @@ use crate::message::event::Event;
 const LOAD_BYTES: usize = 1 << 20;
 /// How many loads of a shard read from the disk at a time.
 const READS_MAX: usize = 4;
-/// After this many milliseconds a read no longer counts, so that a hung disk stops no other load.
+/// A tick stops counting the reads that are older than this many milliseconds. So a hung disk
+/// delays other loads only by about a second for every [`READS_MAX`] of its logs.
 const READ_COUNTS_MS: i64 = 500;
 /// How long a failing read is retried, once per tick, before the load fails, in milliseconds.
 const READ_RETRY_MS: i64 = 10_000;

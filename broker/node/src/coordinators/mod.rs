@@ -224,6 +224,7 @@ impl Coordinators {
     /// Takes a coordinator out; says whether there was one.
     fn remove(&mut self, log_key: LogKey) -> bool {
         self.set_deadline(log_key, None);
+        self.reads.retain(|incarnation, _| incarnation.log_key != log_key);
         self.by_log.remove(&log_key).is_some()
     }
 
