@@ -1,6 +1,7 @@
 //! Honest clients that reach a limit wait, and get no error.
 
 use std::io::{Read, Write};
+use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -137,7 +138,7 @@ fn gets_records(client: &mut Client, topic: &Topic, offset: i64) -> bool {
 
 #[test]
 fn a_fetch_that_does_not_wait_for_new_records_still_waits_for_memory() {
-    let broker = start(Options { memory: "128M", ..Options::default() });
+    let broker = Launch { flags: "--shards 1 --memory 128M", ..Launch::default() }.start();
     let mut client = broker.client();
     let topic = client.try_create_with("t", 1, &[("max.message.bytes", "30000000")]).unwrap();
     client.append(&topic, 0, batch_of_size(16_000_000));
@@ -146,10 +147,29 @@ fn a_fetch_that_does_not_wait_for_new_records_still_waits_for_memory() {
     deaf.iter_mut().for_each(|it| _ = it.send(&fetch::API, 12, &patient));
     wait_until("the shortage has closed a connection", || {
         gets_records(&mut client, &topic, 0);
-        closed_connections(&broker) > 0.0
+        broker.metrics().sum("ringlog_refusals_total", &[]) > 0.0
     });
     drop(deaf);
     wait_until("records", || gets_records(&mut client, &topic, 0));
+}
+
+#[test]
+fn consumers_on_every_shard_wait_for_a_read_buffer() {
+    let mut broker = Launch { flags: "--shards 2 --memory 64M", ..Launch::default() }.start();
+    let mut client = broker.client();
+    let topic = &client.create("t", 1);
+    pipeline(&mut client, topic, 0, 1, 0, std::iter::repeat_n(batch_of_size(900_000), 100));
+    broker.restart(Signal::TERM);
+    let clients = Vec::from_iter((0..100).map(|_| broker.client()));
+    let all_ready = &Barrier::new(clients.len());
+    thread::scope(|scope| {
+        for (mut client, offset) in clients.into_iter().zip(0..) {
+            scope.spawn(move || {
+                all_ready.wait();
+                wait_until("records", || gets_records(&mut client, topic, offset));
+            });
+        }
+    });
 }
 
 #[test]
