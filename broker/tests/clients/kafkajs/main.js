@@ -99,11 +99,13 @@ async function create(topic, numPartitions, configs = {}, validateOnly = false) 
 // a producer that tries again may send twice, or with acks=0 never hears of it.
 async function make(topic, numPartitions, configs) {
   await create(topic, numPartitions, configs)
-  const isServed = async () => {
-    const served = (await admin.fetchTopicOffsets(topic)).filter(one => one.high === '0')
-    return served.length === numPartitions
-  }
-  await settle(() => isServed().catch(() => false), 'the topic is served')
+  await settle(() => isServed(admin, topic, numPartitions), 'the topic is served')
+}
+
+// Whether the leader of each partition of an empty topic answers this admin client.
+async function isServed(client, topic, numPartitions) {
+  const offsets = await client.fetchTopicOffsets(topic).catch(() => [])
+  return offsets.filter(one => one.high === '0').length === numPartitions
 }
 
 // Everything in a topic, as [partition, offset, key, value, headers], in the order of offsets
@@ -275,6 +277,12 @@ async function adminPartitions() {
   await make(topic, 2)
   await admin.createPartitions({ topicPartitions: [{ topic, count: 5 }] })
   await settle(async () => (await describe(topic)).length === 5, 'five partitions are shown')
+  // Other brokers may lag. Each attempt needs a new client, because a client keeps its metadata.
+  await settle(async () => {
+    const fresh = kafka.admin()
+    await fresh.connect()
+    return await isServed(fresh, topic, 5).finally(() => fresh.disconnect())
+  }, 'five partitions are served')
   // A producer that knows the topic would deal to two partitions until it asks again.
   const late = kafka.producer({ allowAutoTopicCreation: false })
   await late.connect()

@@ -209,6 +209,10 @@ class Scenario:
         refuses what it is sent, and what is sent again may be overtaken.
         """
         self.list(topic, partitions, configs)
+        self.await_leaders(topic, partitions)
+
+    def await_leaders(self, topic, partitions):
+        """Waits until each partition of an empty topic is served."""
         for partition in range(partitions):
             self.settle(lambda: self.serves(topic, partition), "the partition is served")
 
@@ -340,6 +344,8 @@ class Scenario:
         self.make(topic, 2)
         self.client.grow(topic, 5)
         self.settle(lambda: len(self.client.describe(topic)) == 5, "five partitions are shown")
+        # The producer may ask another broker, which may not know of the new partitions yet.
+        self.await_leaders(topic, 5)
         self.client.produce(topic, [Record(4, b"k", b"v")])
         found = self.client.read(topic, {4: "beginning"}, 1)
         return f"{len(self.client.describe(topic))} partitions, {found[0].record.value} in the last"

@@ -213,9 +213,10 @@ class Confluent(common.Client):
         return seen
 
     def position(self, topic, partition, where):
-        # If the broker that it asks does not know the topic yet, librdkafka waits out the timeout.
-        if error := self.consumer.list_topics(topic, timeout=DEADLINE).topics[topic].error:
-            raise KafkaException(error)
+        # If the broker that it asks does not know the partition, librdkafka waits out the timeout.
+        known = self.consumer.list_topics(topic, timeout=DEADLINE).topics[topic]
+        if known.error or partition not in known.partitions:
+            raise KafkaException(known.error or KafkaError(KafkaError._UNKNOWN_PARTITION))
         low, high = self.consumer.get_watermark_offsets(
             TopicPartition(topic, partition), timeout=DEADLINE)
         return low if where == "beginning" else high
