@@ -87,7 +87,8 @@ fn nothing_is_given_up_until_a_replica_has_the_good_bytes() {
         story.stop(3).await;
         let segment = || story.broker(1).in_data_dir(|data| data.read_file(SEGMENT).expect("read"));
         let damaged = segment();
-        for _ in 0..35 {
+        let end = sim::elapsed() + seconds(35);
+        while sim::elapsed() < end {
             fetch_at(&story, 30).await;
             sim::sleep(seconds(1)).await;
         }
