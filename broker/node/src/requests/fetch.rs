@@ -155,8 +155,8 @@ pub struct PendingFetch {
     isolation: Isolation,
     began: Instant,
     deadline: Instant,
-    /// How long after `deadline` the fetch still waits for memory. `max_wait_ms` limits the wait
-    /// for new records, so a consumer gets as long for those that exist as it gets for the disk.
+    /// How long after `deadline` the fetch still waits for memory. It extends a consumer's short
+    /// `max_wait_ms` to [`PASS_WAIT_MIN`], so that the consumer does not retry in a busy loop.
     memory_grace: Duration,
     /// No pass starts before this time, except at the deadline.
     rests_until: Instant,
