@@ -95,6 +95,8 @@ pub struct Reader<'a> {
     /// The bytes of the strings that were decoded in the structs around the present position.
     /// `None` if they add no weight.
     pub(crate) name_bytes: Option<u32>,
+    /// Whether the decoded value will be dropped, so that its strings and arrays may stay empty.
+    pub(crate) is_skipping: bool,
 }
 
 macro_rules! fixed {
@@ -115,7 +117,13 @@ impl<'a> Reader<'a> {
     /// Reads from the start of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Reader<'a> {
         let allowance = bytes.len().saturating_mul(ALLOWANCE_MULTIPLE).max(ALLOWANCE_BYTES_MIN);
-        Reader { rest: bytes, allowance, weight_left: usize::MAX, name_bytes: None }
+        Reader {
+            rest: bytes,
+            allowance,
+            weight_left: usize::MAX,
+            name_bytes: None,
+            is_skipping: false,
+        }
     }
 
     /// Like [`Reader::new`], for a message with at most `elements_max` array elements and tagged

@@ -50,6 +50,15 @@ pub trait Wire: Sized {
     /// Reads a value.
     fn decode(form: Form, input: &mut Reader<'_>) -> Result<Self>;
 
+    /// Reads past a value without building it. It has the errors of [`Wire::decode`], and counts as
+    /// much against the reader's limits.
+    fn skip(form: Form, input: &mut Reader<'_>) -> Result<()> {
+        input.is_skipping = true;
+        let result = Self::decode(form, input).map(drop);
+        input.is_skipping = false;
+        result
+    }
+
     /// The value as a tree of named fields, for printing.
     fn describe(&self) -> Value<'_>;
 
@@ -84,10 +93,14 @@ pub trait Message: Wire + Default {
     /// The first version with compact lengths and tagged fields.
     const FLEXIBLE_FROM: i16;
 
+    /// How the body is written in `version`.
+    fn form(version: i16) -> Form {
+        Form { version, flexible: version >= Self::FLEXIBLE_FROM, nullable: false }
+    }
+
     /// Appends the body to `out`, encoded in `version`.
     fn write(&self, version: i16, out: &mut Vec<u8>) {
-        let flexible = version >= Self::FLEXIBLE_FROM;
-        self.encode(Form { version, flexible, nullable: false }, out);
+        self.encode(Self::form(version), out);
     }
 
     /// Reads a body that the bytes begin with. Bytes after it are ignored, as Kafka ignores them.
@@ -97,8 +110,7 @@ pub trait Message: Wire + Default {
 
     /// Reads a body and leaves what follows it.
     fn read_from(version: i16, input: &mut Reader<'_>) -> Result<Self> {
-        let flexible = version >= Self::FLEXIBLE_FROM;
-        Self::decode(Form { version, flexible, nullable: false }, input)
+        Self::decode(Self::form(version), input)
     }
 
     /// All error codes in the message, including repeats. Empty if nothing failed.
@@ -182,7 +194,7 @@ impl Nullable for String {
         let Some(text) = input.any_string_or_null(form.flexible)? else { return Ok(None) };
         input.charge(text.len(), 1)?;
         input.name_bytes = input.name_bytes.map(|bytes| bytes + text.len() as u32);
-        Ok(Some(text.into_owned()))
+        Ok(Some(if input.is_skipping { String::new() } else { text.into_owned() }))
     }
 }
 
@@ -208,7 +220,7 @@ impl Nullable for Vec<u8> {
     fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
         let Some(bytes) = input.bytes_or_null(form.flexible)? else { return Ok(None) };
         input.charge(bytes.len(), 1)?;
-        Ok(Some(bytes.to_owned()))
+        Ok(Some(if input.is_skipping { Vec::new() } else { bytes.to_owned() }))
     }
 }
 
@@ -258,10 +270,13 @@ impl<T: Wire> Nullable for Vec<T> {
     #[inline(never)]
     fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
         let Some(count) = decode_count(form, input, size_of::<T>())? else { return Ok(None) };
-        let mut elements = Vec::with_capacity(count);
+        let mut elements = Vec::with_capacity(if input.is_skipping { 0 } else { count });
         let name_bytes = input.name_bytes;
         for _ in 0..count {
-            elements.push(T::decode(Form { nullable: false, ..form }, input)?);
+            let element = T::decode(Form { nullable: false, ..form }, input)?;
+            if !input.is_skipping {
+                elements.push(element);
+            }
             input.name_bytes = name_bytes;
         }
         Ok(Some(elements))

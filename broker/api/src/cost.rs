@@ -128,7 +128,7 @@ impl Limit {
 }
 
 fn decode<Q: Message>(version: i16, input: &mut Reader<'_>) -> Result<(), DecodeError> {
-    Q::read_from(version, input).map(drop)
+    Q::skip(Q::form(version), input)
 }
 
 macro_rules! requests {

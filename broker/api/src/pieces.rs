@@ -50,7 +50,7 @@ const fn list<E: Wire>(api: Api, version_min: i16) -> List {
         head_bytes: 0,
         piece_entries: 1000,
         has_error: false,
-        skip_entry: |form, input| E::decode(form, input).map(drop),
+        skip_entry: E::skip,
     }
 }
 
