@@ -10,7 +10,7 @@ use super::arbitrary::{self, Arbitrary};
 use crate::api::*;
 use crate::batch::{Batch, TransactionEnd};
 use crate::client;
-use crate::codec::{DecodeError, Writer};
+use crate::codec::{DecodeError, Reader, Writer};
 use crate::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use crate::frame;
 use crate::header::{self, RequestHeader};
@@ -59,11 +59,23 @@ fn check<M: Message + Arbitrary>(api: &Api, also: impl Fn(i16, &[u8])) {
         }
         let bytes = corrupt(&good, &mut rng);
         accepted += usize::from(M::read(version, &bytes).is_ok());
+        skips_as_it_decodes::<M>(version, &bytes, round % 64);
         also(version, &bytes);
         let _ = header::parse_prefix(&bytes);
         let _ = header::parse_response(api, version, &bytes);
     }
     assert!(accepted > 0, "some of it is good enough to be read");
+}
+
+fn skips_as_it_decodes<M: Message>(version: i16, bytes: &[u8], elements_max: usize) {
+    let mut decoding = Reader::limited(bytes, elements_max);
+    decoding.weigh_names();
+    let mut skipping = decoding.clone();
+    let decoded = M::read_from(version, &mut decoding).map(drop);
+    assert_eq!(M::skip(M::form(version), &mut skipping), decoded);
+    assert_eq!(skipping.remaining(), decoding.remaining());
+    assert_eq!(skipping.weight_left(), decoding.weight_left());
+    assert!(!skipping.is_skipping, "the reader builds the next value");
 }
 
 fn nothing(_version: i16, _bytes: &[u8]) {}
