@@ -17,6 +17,8 @@ final class Readers extends Stage {
     private static final int HEAD_START_MS = 1000;
     /** The time that an application spends on the records of one poll. Java does not read its socket meanwhile. */
     private static final int WORK_MS = 200;
+    /** After a burst of requests, Ringlog's pool needs up to 10 seconds to take its memory back. */
+    private static final int POOL_RECOVERY_MS = 11_000;
     private static List<TopicPartition> backlog;
 
     private static void fill() throws Exception {
@@ -34,6 +36,8 @@ final class Readers extends Stage {
     /** A consumer that allows 8 MiB for a partition must get large responses from the disk too. */
     static void coldFetches() throws Exception {
         fill();
+        // A response has at most 1/16 of the pool, and the quick run's small broker needs most of its pool for 2 MiB.
+        Thread.sleep(size(POOL_RECOVERY_MS, 0));
         List<Integer> sizes = new ArrayList<>();
         try (var consumer = Client.JAVA.with("max.partition.fetch.bytes=8388608 max.poll.records=1000").consumer()) {
             for (TopicPartition partition : backlog.subList(0, 5)) {
