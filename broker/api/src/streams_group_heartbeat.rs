@@ -51,7 +51,7 @@ fn admit(view: &View<'_>, body: &StreamsGroupHeartbeatRequest) -> Result<(), Ref
     check(Read, Resource::group(&body.group_id))?;
     let Some(sent) = &body.topology else { return Ok(()) };
     topology::check_names(sent).map_err(|GroupError { code, message }| (code, Some(message)))?;
-    topology::topic_names(sent).into_iter().try_for_each(|it| check(Describe, Resource::topic(it)))
+    topology::topic_names(sent).try_for_each(|it| check(Describe, Resource::topic(it)))
 }
 
 fn refused(error_code: ErrorCode, error_message: Option<String>) -> StreamsGroupHeartbeatResponse {

@@ -7,11 +7,12 @@
 use std::collections::BTreeSet;
 
 use ringlog_metadata::names::{check_topic_name, is_internal, shown};
-use ringlog_wire::ErrorCode;
-use ringlog_wire::records::group::{GroupRecord, StreamsGroupTopologyValue};
+use ringlog_wire::message::{Message, Wire};
+use ringlog_wire::records::group::StreamsGroupTopologyValue;
+use ringlog_wire::{ErrorCode, Reader};
 
 use super::{
-    RequestTopology, Subtopology, Topology, counts, inputs, internal_topics, invalid, listed,
+    RequestTopology, Subtopology, counts, in_kafka_order, inputs, internal_topics, invalid, listed,
 };
 use crate::group::GroupError;
 
@@ -27,7 +28,9 @@ pub(super) const SUBTOPOLOGY_ID_BYTES_MAX: usize = 249;
 /// The most topics that an error message names.
 pub(super) const NAMES_SHOWN_MAX: usize = 20;
 
-fn mentions(topology: &RequestTopology) -> impl Iterator<Item = &str> {
+/// The topics that a request's topology names, with repeats. The client needs the right to describe
+/// them.
+pub fn topic_names(topology: &RequestTopology) -> impl Iterator<Item = &str> {
     let names = topology.subtopologies.iter().flat_map(|it| {
         let external = it.source_topics.iter().chain(&it.repartition_sink_topics);
         external.chain(internal_topics(it).map(|topic| &topic.name))
@@ -35,17 +38,10 @@ fn mentions(topology: &RequestTopology) -> impl Iterator<Item = &str> {
     names.map(String::as_str)
 }
 
-/// The distinct topics that a request's topology names. The client needs the right to describe
-/// them.
-pub fn topic_names(topology: &RequestTopology) -> Vec<&str> {
-    let mut seen = BTreeSet::new();
-    mentions(topology).filter(|name| seen.insert(*name)).collect()
-}
-
 /// Fails with STREAMS_INVALID_TOPOLOGY if the topology is too large, or names an invalid
 /// topic or one of Kafka's internal topics. This check comes before the check of rights.
 pub fn check_names(topology: &RequestTopology) -> Result<(), GroupError> {
-    if topology.subtopologies.len().max(mentions(topology).count()) > NAMES_MAX {
+    if topology.subtopologies.len().max(topic_names(topology).count()) > NAMES_MAX {
         return Err(invalid(format!(
             "The topology has more than {NAMES_MAX} subtopologies or topic names."
         )));
@@ -65,9 +61,10 @@ pub fn check_names(topology: &RequestTopology) -> Result<(), GroupError> {
             "The topology has more than {NAMES_MAX} copartition groups and indexes."
         )));
     }
-    let names = topic_names(topology);
     let those = |is_bad: fn(&str) -> bool| {
-        let bad: Vec<&str> = names.iter().filter(|it| is_bad(it)).map(|it| shown(it)).collect();
+        let mut seen = BTreeSet::new();
+        let bad = topic_names(topology).filter(|name| is_bad(name) && seen.insert(*name));
+        let bad: Vec<&str> = bad.map(shown).collect();
         (!bad.is_empty()).then(|| listed(bad.iter(), ",", NAMES_SHOWN_MAX))
     };
     if let Some(names) = those(is_internal) {
@@ -102,51 +99,44 @@ pub fn check(topology: &RequestTopology) -> Result<(), GroupError> {
         )));
     }
     check_supported(topology)?;
-    let topology = Topology::from_request(topology);
-    topology.validate()?;
+    validate(topology.epoch, &in_kafka_order(&topology.subtopologies))?;
     // Kafka Streams cannot build such a topology. Without it, the existing partitions bound the
     // tasks and the list of endpoints.
-    if let Some(name) = repeated(topology.by_id().flat_map(inputs)) {
+    if let Some(name) = repeated(topology.subtopologies.iter().flat_map(inputs)) {
         return Err(invalid(format!("Topic {name} is read more than once.")));
     }
-    check_loadable(topology.record)
+    check_loadable(topology)
 }
 
 /// Fails if the next coordinator could not read the record. The decoder limits the memory for each
 /// byte of its input, and a request can stay within that limit by the size of its other fields.
-fn check_loadable(value: StreamsGroupTopologyValue) -> Result<(), GroupError> {
-    let record = GroupRecord::StreamsGroupTopology { key: Default::default(), value: Some(value) };
-    let mut key = Vec::new();
+fn check_loadable(topology: &RequestTopology) -> Result<(), GroupError> {
+    // The record has the same layout as the topology in a request.
     let mut value = Vec::new();
-    record.encode(&mut key, &mut value);
-    match GroupRecord::decode(&key, Some(&value)) {
-        Ok(_) => Ok(()),
-        Err(_) => Err(invalid("The topology has too many empty lists to be stored.")),
-    }
+    topology.write(0, &mut value);
+    StreamsGroupTopologyValue::skip(StreamsGroupTopologyValue::form(0), &mut Reader::new(&value))
+        .map_err(|_| invalid("The topology has too many empty lists to be stored."))
 }
 
-impl Topology {
-    /// Checks what the computation of partition counts relies on.
-    pub(super) fn validate(&self) -> Result<(), GroupError> {
-        if self.epoch() < 0 {
-            return Err(invalid("Topology epoch must be non-negative."));
+/// Checks what the computation of partition counts relies on. The subtopologies are
+/// [in Kafka's order](in_kafka_order).
+pub(super) fn validate(epoch: i32, subtopologies: &[&Subtopology]) -> Result<(), GroupError> {
+    if epoch < 0 {
+        return Err(invalid("Topology epoch must be non-negative."));
+    }
+    if let Some(id) = repeated(subtopologies.iter().map(|it| &*it.subtopology_id)) {
+        return Err(invalid(format!("Subtopology {id} is defined more than once.")));
+    }
+    for subtopology in subtopologies {
+        validate_subtopology(subtopology)?;
+    }
+    // Whether every count can be decided does not depend on the counts of the source topics.
+    counts::of_repartition_topics(subtopologies, &|_| 1)?;
+    match subtopologies.iter().find(|it| inputs(it).next().is_none()) {
+        Some(it) => {
+            Err(invalid(format!("No source topics found for subtopology {}", it.subtopology_id)))
         }
-        let subtopologies = self.in_kafka_order();
-        if let Some(id) = repeated(subtopologies.iter().map(|it| &*it.subtopology_id)) {
-            return Err(invalid(format!("Subtopology {id} is defined more than once.")));
-        }
-        for subtopology in &subtopologies {
-            validate_subtopology(subtopology)?;
-        }
-        // Whether every count can be decided does not depend on the counts of the source topics.
-        counts::of_repartition_topics(&subtopologies, &|_| 1)?;
-        match subtopologies.iter().find(|it| inputs(it).next().is_none()) {
-            Some(it) => Err(invalid(format!(
-                "No source topics found for subtopology {}",
-                it.subtopology_id
-            ))),
-            None => Ok(()),
-        }
+        None => Ok(()),
     }
 }
 

@@ -9,8 +9,9 @@ use ringlog_wire::api::streams_group_heartbeat::{
     STATUS_MISSING_SOURCE_TOPICS,
 };
 
+use super::check::validate;
 use super::counts::{Counts, Misaligned};
-use super::{TopicInfo, Topology, internal_topics, invalid, listed};
+use super::{TopicInfo, Topology, in_kafka_order, internal_topics, invalid, listed};
 use crate::TopicsView;
 use crate::group::GroupError;
 use crate::group::streams::assignor::TaskCount;
@@ -68,7 +69,8 @@ impl Topology {
     /// Decides the tasks and the internal topics. Fails with STREAMS_INVALID_TOPOLOGY if the
     /// topology is invalid, or has more than [`TASKS_MAX`] tasks.
     pub fn configure(&self, view: &dyn TopicsView) -> Result<Configured, GroupError> {
-        self.validate()?;
+        let subtopologies = in_kafka_order(&self.record.subtopologies);
+        validate(self.epoch(), &subtopologies)?;
         let sources = self.by_id().flat_map(|it| &it.source_topics);
         let missing: BTreeSet<&String> = sources.filter(|it| view.named(it).is_none()).collect();
         if !missing.is_empty() {
@@ -76,7 +78,6 @@ impl Topology {
             let detail = format!("Source topics {names} are missing.");
             return Ok(Configured::waiting(STATUS_MISSING_SOURCE_TOPICS, detail));
         }
-        let subtopologies = self.in_kafka_order();
         let mut counts = Counts::new(&subtopologies, view)?;
         if let Err(Misaligned { detail }) = counts.align(&subtopologies) {
             return Ok(Configured::waiting(STATUS_INCORRECTLY_PARTITIONED_TOPICS, detail));

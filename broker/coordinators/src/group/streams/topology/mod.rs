@@ -118,11 +118,10 @@ impl Topology {
     fn by_id(&self) -> impl Iterator<Item = &Subtopology> {
         self.positions.values().map(|position| &self.record.subtopologies[*position])
     }
+}
 
-    fn in_kafka_order(&self) -> Vec<&Subtopology> {
-        let all = &self.record.subtopologies;
-        kafka_order(all).into_iter().map(|position| &all[position]).collect()
-    }
+fn in_kafka_order(all: &[Subtopology]) -> Vec<&Subtopology> {
+    kafka_order(all).into_iter().map(|position| &all[position]).collect()
 }
 
 /// The positions of the subtopologies, in the order of a Java `HashMap` of their ids. Kafka visits
