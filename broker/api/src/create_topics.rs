@@ -32,7 +32,8 @@ pub fn handle(world: &World, request: &Request<'_>, mut body: CreateTopicsReques
     };
     let refused: BTreeMap<String, String> = body.topics.iter().filter_map(refusal).collect();
     if refused.is_empty() {
-        return forward::handle(request);
+        // This API's limit in `crate::cost` is lower than the limit for forwarding.
+        return forward::handle_decoded(request, forward::refusals::of_create_topics(body));
     }
     body.topics.retain(|topic| !refused.contains_key(&topic.name));
     let add_refused = |response: &mut CreateTopicsResponse| {

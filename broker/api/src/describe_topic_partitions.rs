@@ -6,7 +6,7 @@
 //! Unlike in Kafka, an empty name is reported as an invalid topic. Kafka fails the whole request
 //! with UNKNOWN_SERVER_ERROR.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
 
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::Resource;
@@ -26,10 +26,12 @@ const PARTITIONS_PER_PAGE_MAX: i32 = 2000;
 pub fn handle(
     view: &View<'_>,
     request: &Request<'_>,
-    body: DescribeTopicPartitionsRequest,
+    mut body: DescribeTopicPartitionsRequest,
 ) -> Outcome {
+    body.topics.sort_by(|a, b| a.name.cmp(&b.name));
+    body.topics.dedup();
     let response =
-        if is_cursor_sound(&body) { page(view, &body, request.listener) } else { refused(&body) };
+        if is_cursor_sound(&body) { page(view, body, request.listener) } else { refused(body) };
     Outcome::Reply(request.reply_to().answer(&response))
 }
 
@@ -40,11 +42,10 @@ fn is_cursor_sound(body: &DescribeTopicPartitionsRequest) -> bool {
     cursor.partition_index >= 0 && asked
 }
 
-fn refused(body: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+fn refused(body: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
     let topic = |name| refused_topic(name, ErrorCode::InvalidRequest);
-    let names: BTreeSet<&str> = body.topics.iter().map(|topic| topic.name.as_str()).collect();
     DescribeTopicPartitionsResponse {
-        topics: names.into_iter().map(topic).collect(),
+        topics: body.topics.into_iter().map(|asked| topic(asked.name)).collect(),
         ..DescribeTopicPartitionsResponse::default()
     }
 }
@@ -54,22 +55,23 @@ fn page_size(wanted: i32) -> usize {
     wanted.clamp(1, PARTITIONS_PER_PAGE_MAX) as usize
 }
 
+/// The page that begins at the cursor. The request's topics must be sorted and distinct.
 fn page(
     view: &View<'_>,
-    body: &DescribeTopicPartitionsRequest,
+    body: DescribeTopicPartitionsRequest,
     listener: ListenerId,
 ) -> DescribeTopicPartitionsResponse {
     let begin = body.cursor.as_ref().map_or("", |cursor| cursor.topic_name.as_str());
-    let asked: BTreeSet<&str> = body.topics.iter().map(|topic| topic.name.as_str()).collect();
     // When listing all topics, visit only those of this page.
     let all = body.topics.is_empty().then(|| view.topics_from(begin));
-    let all = all.into_iter().flatten().map(|(world, topic)| (&*topic.name, Some((world, topic))));
+    let all = all.into_iter().flatten();
+    let all = all.map(|(world, topic)| (Cow::Borrowed(&*topic.name), Some((world, topic))));
     let mut allowed = Vec::new();
     let mut forbidden = Vec::new();
-    for &name in asked.range(begin..) {
-        match view.topic(name) {
-            Ok(found) => allowed.push((name, found)),
-            Err(code) => forbidden.push(refused_topic(name, code)),
+    for name in body.topics.into_iter().map(|it| it.name).skip_while(|it| it.as_str() < begin) {
+        match view.topic(&name) {
+            Ok(found) => allowed.push((Cow::Owned(name), found)),
+            Err(code) => forbidden.push((name, code)),
         }
     }
     let mut left = page_size(body.response_partition_limit);
@@ -80,9 +82,9 @@ fn page(
             response.next_cursor = Some(at(0));
             break;
         }
-        let operations = view.guard.operations(Resource::topic(name));
+        let operations = view.guard.operations(Resource::topic(&name));
         let Some((world, topic)) = found else {
-            response.topics.push(unknown(name, operations));
+            response.topics.push(unknown(name.into_owned(), operations));
             continue;
         };
         let cursor = body.cursor.as_ref().filter(|cursor| cursor.topic_name == name);
@@ -99,23 +101,23 @@ fn page(
             break;
         }
     }
-    response.topics.extend(forbidden);
+    let refusals = forbidden.into_iter().map(|(name, code)| refused_topic(name, code));
+    response.topics.extend(refusals);
     response
 }
 
-fn refused_topic(name: &str, error_code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
-    let name = Some(name.to_string());
-    DescribeTopicPartitionsResponseTopic { error_code, name, ..Default::default() }
+fn refused_topic(name: String, error_code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+    DescribeTopicPartitionsResponseTopic { error_code, name: Some(name), ..Default::default() }
 }
 
-fn unknown(name: &str, operations: i32) -> DescribeTopicPartitionsResponseTopic {
+fn unknown(name: String, operations: i32) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
-        error_code: match names::check_topic_name(name) {
+        error_code: match names::check_topic_name(&name) {
             Ok(()) => ErrorCode::UnknownTopicOrPartition,
             Err(_) => ErrorCode::InvalidTopicException,
         },
-        name: Some(name.to_string()),
-        is_internal: names::is_internal(name),
+        is_internal: names::is_internal(&name),
+        name: Some(name),
         topic_authorized_operations: operations,
         ..DescribeTopicPartitionsResponseTopic::default()
     }

@@ -40,10 +40,12 @@ pub const CREATE_TOPICS_VERSION: i16 = 7;
 
 /// Forwards a request as it is, and passes the controller's response on.
 pub fn handle(request: &Request<'_>) -> Outcome {
-    let Forwardable { timeout_ms, errors, .. } = match decode(request) {
-        Ok(forwardable) => forwardable,
-        Err(why) => return why.into(),
-    };
+    decode(request).map_or_else(Outcome::from, |forwardable| handle_decoded(request, forwardable))
+}
+
+/// Like [`handle`], for a caller that has decoded the request and knows that it is not too large.
+pub(crate) fn handle_decoded(request: &Request<'_>, forwardable: Forwardable) -> Outcome {
+    let Forwardable { timeout_ms, errors, .. } = forwardable;
     let to = request.reply_to();
     let timeout_ms = timeout_ms.and_then(|ms| u64::try_from(ms).ok());
     let wait =

@@ -30,7 +30,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) 
     if topics.map(|topic| topic.partition_indexes.len()).sum::<usize>() > PARTITIONS_MAX {
         return Outcome::too_many_partitions(request.api);
     }
-    let unheard = groups.clone();
+    let unheard: Vec<_> = groups.iter().map(|group| Asked::of(version, group)).collect();
     let forbidden: Vec<_> = groups.iter_mut().map(|it| take_forbidden(view, version, it)).collect();
     let subrequests = groups.into_iter().map(|group| {
         let id = group.group_id.clone();
@@ -41,10 +41,10 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) 
             // Version 1 has no group-level error code, so each partition gets the error.
             Ok(told) if version == 1 => match told.error_code {
                 ErrorCode::None => told,
-                code => refused(version, group, code),
+                code => group.refused(code),
             },
             Ok(told) => told,
-            Err(code) => refused(version, group, code),
+            Err(code) => group.refused(code),
         });
         let groups = groups.zip(forbidden).map(|(it, forbidden)| merge(view, it, forbidden));
         response(version, groups.collect())
@@ -114,22 +114,26 @@ fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() }
 }
 
-/// The result for a group whose coordinator could not answer. Before version 2, only partitions
-/// have error codes.
-fn refused(
-    version: i16,
-    group: OffsetFetchRequestGroup,
-    code: ErrorCode,
-) -> OffsetFetchResponseGroup {
-    let topics = match version {
-        1 => group.topics.unwrap_or_default(),
-        _ => Vec::new(),
-    };
-    let topics = topics.into_iter().map(|topic| refused_topic(topic, code));
-    OffsetFetchResponseGroup {
-        topics: topics.collect(),
-        group_id: group.group_id,
-        error_code: code,
+/// The parts of a group's request that a refusal repeats.
+struct Asked {
+    group_id: String,
+    /// Empty from version 2 on, where the group has an error code of its own.
+    topics: Vec<OffsetFetchRequestTopics>,
+}
+
+impl Asked {
+    fn of(version: i16, group: &OffsetFetchRequestGroup) -> Asked {
+        let topics = match version {
+            1 => group.topics.clone().unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        Asked { group_id: group.group_id.clone(), topics }
+    }
+
+    /// The result for a group whose coordinator could not answer.
+    fn refused(self, error_code: ErrorCode) -> OffsetFetchResponseGroup {
+        let topics = self.topics.into_iter().map(|topic| refused_topic(topic, error_code));
+        OffsetFetchResponseGroup { group_id: self.group_id, topics: topics.collect(), error_code }
     }
 }
 

@@ -36,16 +36,16 @@ pub fn handle(
             subrequests.push(placed, subrequest);
         }
     }
-    request.call_partitions(subrequests, move |answers| response(&body, answers))
+    request.call_partitions(subrequests, move |answers| response(body, answers))
 }
 
 fn response(
-    request: &OffsetForLeaderEpochRequest,
+    request: OffsetForLeaderEpochRequest,
     answers: Results<FindEpochEnd>,
 ) -> OffsetForLeaderEpochResponse {
     let mut answers = answers.into_iter();
-    let topics = request.topics.iter().map(|topic| OffsetForLeaderTopicResult {
-        topic: topic.topic.clone(),
+    let topics = request.topics.into_iter().map(|topic| OffsetForLeaderTopicResult {
+        topic: topic.topic,
         partitions: topic
             .partitions
             .iter()

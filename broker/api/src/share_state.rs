@@ -67,7 +67,10 @@ fn pushed<T: Default>(list: &mut Vec<T>) -> &mut T {
 macro_rules! push_partition {
     ($topics:expr, $topic:expr, $index:expr) => {{
         if $topics.last().is_none_or(|it| it.topic_id != $topic) {
-            pushed(&mut $topics).topic_id = $topic;
+            let topic = pushed(&mut $topics);
+            topic.topic_id = $topic;
+            // The first push would make room for four partitions, and many topics have only one.
+            topic.partitions.reserve_exact(1);
         }
         let partition = pushed(&mut $topics.last_mut().expect("there is one").partitions);
         partition.partition = $index;
@@ -109,7 +112,7 @@ macro_rules! state_api {
                     || (Self::API.key != initialize::API.key
                         && request.topics.iter().any(|it| it.partitions.is_empty()));
                 let mut entries = Vec::new();
-                for topic in request.topics.iter().filter(|_| !is_ignored) {
+                for topic in request.topics.into_iter().filter(|_| !is_ignored) {
                     for partition in &topic.partitions {
                         let $input = partition;
                         entries.push((topic.topic_id, partition.partition, $get));

@@ -211,7 +211,8 @@ fn of_reassignments(request: AlterPartitionReassignmentsRequest) -> Forwardable 
     })
 }
 
-fn of_create_topics(request: CreateTopicsRequest) -> Forwardable {
+/// For CreateTopics.
+pub fn of_create_topics(request: CreateTopicsRequest) -> Forwardable {
     let assignments = request.topics.iter().flat_map(|topic| &topic.assignments);
     let assigned: usize = assignments.map(|it| 1 + it.broker_ids.len()).sum();
     let elements = request.topics.iter().map(|it| 1 + it.configs.len()).sum::<usize>() + assigned;
