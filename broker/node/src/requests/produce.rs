@@ -14,6 +14,7 @@
 //! request's batches, and that size counts against the connection's share of the turn.
 
 mod crossing;
+mod gaps;
 mod prefetch;
 mod slow;
 mod verify;
@@ -54,6 +55,7 @@ use ringlog_wire::header::RequestHeader;
 use smallvec::SmallVec;
 
 pub use self::crossing::Landed;
+use self::gaps::Gaps;
 use self::slow::{Allowance, REQUEST_WORK, TURN_WORK};
 use self::verify::{PendingVerification, Unverified, origin_of};
 use self::waiting::Queues;
@@ -375,6 +377,9 @@ fn reserve_disk_space(
     Ok(())
 }
 
+const BEHIND_REFUSED_BATCH: &str =
+    "An earlier batch of this producer was refused and must be sent again first.";
+
 /// Refuses a batch for which no disk space was reserved, or that would overtake a refused one.
 fn admit_in_order(
     sequences: &mut EarlyProducers,
@@ -395,8 +400,7 @@ fn admit_in_order(
         return Err(ProduceError::new(ErrorCode::KafkaStorageError, why));
     }
     if overtakes {
-        let why = "An earlier batch of this producer was refused and must be sent again first.";
-        return Err(ProduceError::new(ErrorCode::OutOfOrderSequenceNumber, why));
+        return Err(ProduceError::new(ErrorCode::OutOfOrderSequenceNumber, BEHIND_REFUSED_BATCH));
     }
     Ok(())
 }
@@ -416,6 +420,7 @@ pub struct Produces {
     refused_sequences: EarlyProducers,
     /// The same for partitions that were not in this broker's metadata yet.
     unknown: UnknownPartitions,
+    gaps: Gaps,
     /// Decompresses batches, one at a time.
     codecs: Codecs,
     queues: Queues,
@@ -680,9 +685,36 @@ impl Produces {
     }
 
     /// Remembers the producer of refused records, so that its next batch cannot overtake them.
-    fn remember_refusal(&mut self, cx: &Context<'_>, to: TopicPartition, records: &[u8]) {
+    fn remember_refusal(
+        &mut self,
+        cx: &Context<'_>,
+        to: TopicPartition,
+        records: &[u8],
+        code: ErrorCode,
+    ) {
         if let Ok(header) = BatchHeader::parse(records) {
             self.refused_sequences.refused(to, &header, cx.core.steady_ms());
+            self.gaps.refused(to, &header, code, cx.core.steady_ms());
+        }
+    }
+
+    /// Makes a leader's `refusal` retriable if it is about a [gap](gaps) that this broker has
+    /// caused, and notes the gap that the refusal leaves in turn.
+    fn excuse_gap(
+        &mut self,
+        cx: &Context<'_>,
+        to: TopicPartition,
+        records: &[u8],
+        refusal: &mut ProduceError,
+    ) {
+        let Ok(header) = BatchHeader::parse(records) else { return };
+        if refusal.code == ErrorCode::OutOfOrderSequenceNumber
+            && let Some(code) = self.gaps.cause(to, &header)
+        {
+            *refusal = ProduceError::new(code, BEHIND_REFUSED_BATCH);
+        }
+        if is_retried_by_producer(refusal.code) || refusal.code == ErrorCode::NotLeaderOrFollower {
+            self.gaps.refused(to, &header, refusal.code, cx.core.steady_ms());
         }
     }
 
@@ -728,26 +760,28 @@ impl Produces {
                 return Err(NotAppended::Wait(Wait::Log));
             }
             _ => {
-                // This node may be the leader by the time that the next batch arrives.
-                self.remember_refusal(cx, incoming.to, params.records(records).unwrap_or_default());
                 let code = match place {
                     Some(Place::Failed) if cx.world.role(incoming.to) == Role::Leader => {
                         ErrorCode::KafkaStorageError
                     }
                     _ => ErrorCode::NotLeaderOrFollower,
                 };
+                // This node may be the leader by the time that the next batch arrives.
+                let records = params.records(records).unwrap_or_default();
+                self.remember_refusal(cx, incoming.to, records, code);
                 return Err(ProduceError::new(code, "").into());
             }
         };
         let work = params.allowance.work;
-        let appended = self.check_and_append(cx, incoming, log_key, params, records);
+        let mut appended = self.check_and_append(cx, incoming, log_key, params, records);
         params.allowance.settle(&self.codecs);
         if params.allowance.work != work || appended.is_err() {
             // The log has the batch, so the decompression buffers can be released.
             self.codecs.trim();
         }
-        if let Err(NotAppended::Refused(refusal)) = &appended {
+        if let Err(NotAppended::Refused(refusal)) = &mut appended {
             params.problems_left -= refusal.records.len();
+            self.excuse_gap(cx, incoming.to, params.records(records).unwrap_or_default(), refusal);
         }
         appended
     }
@@ -977,6 +1011,7 @@ impl Produces {
         }
         self.refused_sequences.expire(cx.core.steady_ms());
         self.unknown.expire(cx.core.steady_ms());
+        self.gaps.expire(cx.core.steady_ms());
         for key in self.pending.overdue(cx.core.now()) {
             let Some(pending) = self.pending.get_mut(key) else { continue };
             for entry in pending.entries.iter_mut().filter(|entry| !entry.done) {

@@ -202,7 +202,12 @@ impl Produces {
                     let refusal = refusal_of(code, owner.version);
                     // The log remembers the refused sequence too, but forgets it when it moves.
                     if is_retried_by_producer(refusal.code) {
-                        self.remember_refusal(cx, batch.topic_partition, &batch.records);
+                        self.remember_refusal(
+                            cx,
+                            batch.topic_partition,
+                            &batch.records,
+                            refusal.code,
+                        );
                     }
                     Err(refusal)
                 }

@@ -197,7 +197,7 @@ impl Produces {
         if reason == Wait::Check
             && !self.queues.backlog.has_share_for(topic_partition.topic, bytes, limit)
         {
-            self.remember_refusal(cx, topic_partition, records);
+            self.remember_refusal(cx, topic_partition, records, ErrorCode::RequestTimedOut);
             cx.refused(Lack::BatchMemory, Fault::Client, &name_of(cx, topic_partition));
             let why = "Too many batches are waiting to be decompressed or compressed.";
             return Err(ProduceError::new(ErrorCode::RequestTimedOut, why));
@@ -295,7 +295,7 @@ impl Produces {
     fn give_up(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, mut queue: Queue) {
         cx.refused(Lack::DiskTime, Fault::Broker, &name_of(cx, topic_partition));
         while let Some(held) = queue.pop() {
-            self.remember_refusal(cx, topic_partition, &held.records);
+            self.remember_refusal(cx, topic_partition, &held.records, ErrorCode::RequestTimedOut);
             self.finish(
                 cx,
                 held,

@@ -1,0 +1,72 @@
+//! Recognises the gaps in a producer's sequence numbers that this broker has caused itself.
+//!
+//! A producer has several batches in flight. If the broker refuses one of them for a reason that
+//! passes, such as too few replicas, the next one does not follow the log's last batch. Kafka
+//! answers OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then sends all unacknowledged batches again
+//! under a new epoch, so those that a log already has are stored twice (its issue 4953). Ringlog
+//! repeats the error of the refused batch instead, and the producer retries in the same epoch.
+//!
+//! Invariant: a gap is excused only for the batch right behind the latest refused one. So a
+//! producer whose earlier batch never comes learns of the gap at its next attempt.
+
+use std::collections::HashMap;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_storage::producer::sequence_after;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::batch::BatchHeader;
+
+/// Milliseconds for which a refusal is remembered. By default, librdkafka gives up on a request in
+/// flight after this time (`socket.timeout.ms`).
+const REMEMBERED_MS: i64 = 60_000;
+/// The most refusals to remember, which take 6 MiB. Further producers get Kafka's answer.
+const REFUSALS_MAX: usize = 100_000;
+
+/// A producer's latest refused batch.
+struct Refusal {
+    epoch: i16,
+    /// The first sequence number of the batch behind it.
+    next_sequence: i32,
+    code: ErrorCode,
+    at_ms: i64,
+}
+
+/// The latest refusal of each idempotent producer, by partition and producer id.
+#[derive(Default)]
+pub(super) struct Gaps(HashMap<(TopicPartition, i64), Refusal>);
+
+impl Gaps {
+    /// Notes that a batch was refused with a `code` after which its producer sends it again.
+    pub fn refused(
+        &mut self,
+        to: TopicPartition,
+        batch: &BatchHeader,
+        code: ErrorCode,
+        now_ms: i64,
+    ) {
+        // A transactional producer aborts before it changes its epoch, so it repeats nothing.
+        if batch.producer_id < 0 || batch.is_transactional() {
+            return;
+        }
+        let key = (to, batch.producer_id);
+        if self.0.len() < REFUSALS_MAX || self.0.contains_key(&key) {
+            let last_sequence = sequence_after(batch.base_sequence, batch.last_offset_delta);
+            let next_sequence = sequence_after(last_sequence, 1);
+            let epoch = batch.producer_epoch;
+            self.0.insert(key, Refusal { epoch, next_sequence, code, at_ms: now_ms });
+        }
+    }
+
+    /// The error of the producer's latest refused batch, if `batch` is right behind that one.
+    pub fn cause(&self, to: TopicPartition, batch: &BatchHeader) -> Option<ErrorCode> {
+        let refusal = self.0.get(&(to, batch.producer_id))?;
+        let is_next =
+            refusal.epoch == batch.producer_epoch && refusal.next_sequence == batch.base_sequence;
+        is_next.then_some(refusal.code)
+    }
+
+    /// Forgets the refusals behind which no batch can be in flight any more.
+    pub fn expire(&mut self, now_ms: i64) {
+        self.0.retain(|_, refusal| now_ms - refusal.at_ms < REMEMBERED_MS);
+    }
+}
