@@ -40,7 +40,14 @@ impl WordCount {
         command.extend(["--protocol", protocol, "--state", &state].map(String::from));
         let mut running = Self {
             streams: Subprocess::start("streams", &command, folder)?,
-            producer: programs.produce(address, folder, "words-in", &file, LINES_PER_SECOND)?,
+            producer: programs.produce(
+                address,
+                folder,
+                "words-in",
+                &file,
+                LINES_PER_SECOND,
+                cluster.has_apache(),
+            )?,
             counts: programs.follow(address, folder, "words-out")?,
             programs,
             input,

@@ -106,6 +106,7 @@ impl Workload {
                 "transfers",
                 &file,
                 TRANSFERS_PER_SECOND,
+                cluster.has_apache(),
             )?,
             movements: programs.follow(address, folder, "movements")?,
             clients,

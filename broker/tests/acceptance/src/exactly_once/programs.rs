@@ -95,6 +95,9 @@ impl Programs {
     }
 
     /// Starts a producer that sends the lines of a file at a fixed rate.
+    ///
+    /// In a cluster that `has_apache` brokers, it has only one line in flight. With more,
+    /// librdkafka and such a broker can store a line twice (see the known races in `cluster.md`).
     pub fn produce(
         &self,
         bootstrap: SocketAddr,
@@ -102,10 +105,14 @@ impl Programs {
         topic: &str,
         file: &Path,
         lines_per_second: u64,
+        has_apache: bool,
     ) -> Result<Subprocess, Failure> {
         let file = file.display().to_string();
         let rate = lines_per_second.to_string();
-        let arguments = ["--topic", topic, "--file", &file, "--rate", &rate];
+        let mut arguments = vec!["--topic", topic, "--file", &file, "--rate", &rate];
+        if has_apache {
+            arguments.push("--one-at-a-time");
+        }
         Subprocess::start("produce", &self.python("produce", bootstrap, &arguments), folder)
     }
 
