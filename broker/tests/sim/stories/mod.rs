@@ -23,6 +23,7 @@ pub mod files;
 mod gaps;
 pub mod handover;
 mod health;
+mod idempotence;
 mod idleness;
 mod journal;
 mod links;
