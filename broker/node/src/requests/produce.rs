@@ -699,7 +699,7 @@ impl Produces {
     }
 
     /// Makes a leader's `refusal` retriable if it is about a [gap](gaps) that this broker has
-    /// caused, and notes the gap that the refusal leaves in turn.
+    /// caused. If it is retriable already, notes the gap that it leaves.
     fn excuse_gap(
         &mut self,
         cx: &Context<'_>,
@@ -709,11 +709,12 @@ impl Produces {
     ) {
         let Ok(header) = BatchHeader::parse(records) else { return };
         if refusal.code == ErrorCode::OutOfOrderSequenceNumber
-            && let Some(code) = self.gaps.cause(to, &header)
+            && let Some(code) = self.gaps.excuse(to, &header)
         {
             *refusal = ProduceError::new(code, BEHIND_REFUSED_BATCH);
-        }
-        if is_retried_by_producer(refusal.code) || refusal.code == ErrorCode::NotLeaderOrFollower {
+        } else if is_retried_by_producer(refusal.code)
+            || refusal.code == ErrorCode::NotLeaderOrFollower
+        {
             self.gaps.refused(to, &header, refusal.code, cx.core.steady_ms());
         }
     }

@@ -3,9 +3,11 @@
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
 
+use super::health::assert_problems;
 use super::records::{ALL, of_producer};
 use super::{Setup, Story, seconds, tell_with_own};
 
+const ALONE: Setup = Setup { brokers: 1, ..Setup::DEFAULT };
 const PAIR: Setup = Setup { brokers: 2, ..Setup::DEFAULT };
 const TOPIC: &str = "orders";
 
@@ -58,14 +60,32 @@ fn batches_behind_one_that_came_before_the_election_are_retriable() {
     });
 }
 
+/// Lets a disk that is full for a moment refuse batch 1.
+async fn meet_full_disk(story: &Story) {
+    begin(story, &[1]).await;
+    story.broker(1).machine.fill_disk(1_000_000, seconds(4));
+    sim::sleep(seconds(3)).await;
+    assert_eq!(send(story, 1, 1).await, ErrorCode::KafkaStorageError);
+    sim::sleep(seconds(5)).await;
+}
+
 #[test]
 fn batches_behind_one_that_met_a_full_disk_are_retriable() {
-    tell_with_own(Setup { brokers: 1, ..PAIR }, async |story| {
-        begin(&story, &[1]).await;
-        story.broker(1).machine.fill_disk(1_000_000, seconds(4));
-        sim::sleep(seconds(3)).await;
-        assert_eq!(send(&story, 1, 1).await, ErrorCode::KafkaStorageError);
-        sim::sleep(seconds(5)).await;
+    tell_with_own(ALONE, async |story| {
+        meet_full_disk(&story).await;
         assert_later_batches_get(&story, 1, ErrorCode::KafkaStorageError).await;
+    });
+}
+
+#[test]
+fn a_producer_that_never_fills_its_gap_does_not_make_the_broker_unhealthy() {
+    tell_with_own(ALONE, async |story| {
+        meet_full_disk(&story).await;
+        for sequence in 2..30 {
+            assert_ne!(send(&story, 1, sequence).await, ErrorCode::None);
+            sim::sleep(seconds(1)).await;
+        }
+        assert_problems(&story, 1, &[]).await;
+        assert_eq!(send(&story, 1, 30).await, ErrorCode::OutOfOrderSequenceNumber);
     });
 }

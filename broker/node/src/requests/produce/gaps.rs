@@ -16,9 +16,9 @@ use ringlog_storage::producer::sequence_after;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::BatchHeader;
 
-/// Milliseconds for which a refusal is remembered. By default, librdkafka gives up on a request in
-/// flight after this time (`socket.timeout.ms`).
-const REMEMBERED_MS: i64 = 60_000;
+/// Milliseconds for which a refusal is repeated. `/health` reports only errors that last longer, so
+/// a client cannot turn one refusal into a problem of the broker.
+const REMEMBERED_MS: i64 = 10_000;
 /// The most refusals to remember, which take 6 MiB. Further producers get Kafka's answer.
 const REFUSALS_MAX: usize = 100_000;
 
@@ -50,23 +50,30 @@ impl Gaps {
         }
         let key = (to, batch.producer_id);
         if self.0.len() < REFUSALS_MAX || self.0.contains_key(&key) {
-            let last_sequence = sequence_after(batch.base_sequence, batch.last_offset_delta);
-            let next_sequence = sequence_after(last_sequence, 1);
+            let next_sequence = sequence_behind(batch);
             let epoch = batch.producer_epoch;
             self.0.insert(key, Refusal { epoch, next_sequence, code, at_ms: now_ms });
         }
     }
 
-    /// The error of the producer's latest refused batch, if `batch` is right behind that one.
-    pub fn cause(&self, to: TopicPartition, batch: &BatchHeader) -> Option<ErrorCode> {
-        let refusal = self.0.get(&(to, batch.producer_id))?;
-        let is_next =
-            refusal.epoch == batch.producer_epoch && refusal.next_sequence == batch.base_sequence;
-        is_next.then_some(refusal.code)
+    /// The error of the producer's latest refused batch, if `batch` is right behind that one. The
+    /// caller refuses `batch` with it, which makes it the latest.
+    pub fn excuse(&mut self, to: TopicPartition, batch: &BatchHeader) -> Option<ErrorCode> {
+        let refusal = self.0.get_mut(&(to, batch.producer_id))?;
+        if refusal.epoch != batch.producer_epoch || refusal.next_sequence != batch.base_sequence {
+            return None;
+        }
+        refusal.next_sequence = sequence_behind(batch);
+        Some(refusal.code)
     }
 
-    /// Forgets the refusals behind which no batch can be in flight any more.
+    /// Forgets old refusals, however often they were repeated.
     pub fn expire(&mut self, now_ms: i64) {
         self.0.retain(|_, refusal| now_ms - refusal.at_ms < REMEMBERED_MS);
     }
+}
+
+fn sequence_behind(batch: &BatchHeader) -> i32 {
+    let last = sequence_after(batch.base_sequence, batch.last_offset_delta);
+    sequence_after(last, 1)
 }

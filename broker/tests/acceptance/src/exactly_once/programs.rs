@@ -97,7 +97,7 @@ impl Programs {
     /// Starts a producer that sends the lines of a file at a fixed rate.
     ///
     /// In a cluster that `has_apache` brokers, it has only one line in flight. With more,
-    /// librdkafka and such a broker can store a line twice (see the known races in `cluster.md`).
+    /// librdkafka and such a broker can store a line twice (librdkafka's issue 4953).
     pub fn produce(
         &self,
         bootstrap: SocketAddr,
