@@ -2,7 +2,6 @@
 
 usage: exactly_once.py create   --bootstrap HOST:PORT --topic NAME:PARTITIONS ...
        exactly_once.py produce  --bootstrap HOST:PORT --topic NAME --file FILE --rate LINES_A_SECOND
-                                [--one-at-a-time]
        exactly_once.py tick     --bootstrap HOST:PORT --topic NAME
        exactly_once.py follow   --bootstrap HOST:PORT --topic NAME
        exactly_once.py read     --bootstrap HOST:PORT --topic NAME
@@ -82,8 +81,6 @@ def produce(options):
             key, value = line.rstrip("\n").split("\t")
             producer.produce(options.topic[0], key=key, value=value, on_delivery=delivered)
             sent += 1
-            while options.one_at_a_time and len(producer) and not stopped:
-                producer.poll(0.1)
             while not stopped and sent > (time.monotonic() - began) * options.rate:
                 producer.poll(0.01)
             if stopped or failures:
@@ -257,7 +254,6 @@ def main():
     parser.add_argument("--topic", nargs="+")
     parser.add_argument("--file")
     parser.add_argument("--rate", type=float)
-    parser.add_argument("--one-at-a-time", action="store_true")
     parser.add_argument("--session-timeout-ms", type=int, default=6000)
     for name in ("source", "target", "group", "transactional-id"):
         parser.add_argument("--" + name)

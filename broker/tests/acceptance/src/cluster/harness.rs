@@ -542,11 +542,6 @@ impl Cluster<'_> {
         self.brokers[&id].0
     }
 
-    /// Whether any running broker is Apache's.
-    pub fn has_apache(&self) -> bool {
-        self.ids().into_iter().any(|id| self.kind(id) == Kind::Kafka)
-    }
-
     /// The process of a running broker or controller.
     pub fn server(&self, id: u8) -> &Server {
         match id.checked_sub(FIRST_CONTROLLER) {

@@ -40,14 +40,7 @@ impl WordCount {
         command.extend(["--protocol", protocol, "--state", &state].map(String::from));
         let mut running = Self {
             streams: Subprocess::start("streams", &command, folder)?,
-            producer: programs.produce(
-                address,
-                folder,
-                "words-in",
-                &file,
-                LINES_PER_SECOND,
-                cluster.has_apache(),
-            )?,
+            producer: programs.produce(address, folder, "words-in", &file, LINES_PER_SECOND)?,
             counts: programs.follow(address, folder, "words-out")?,
             programs,
             input,

@@ -106,7 +106,6 @@ impl Workload {
                 "transfers",
                 &file,
                 TRANSFERS_PER_SECOND,
-                cluster.has_apache(),
             )?,
             movements: programs.follow(address, folder, "movements")?,
             clients,

@@ -95,9 +95,6 @@ impl Programs {
     }
 
     /// Starts a producer that sends the lines of a file at a fixed rate.
-    ///
-    /// In a cluster that `has_apache` brokers, it has only one line in flight. With more,
-    /// librdkafka and such a broker can store a line twice (librdkafka's issue 4953).
     pub fn produce(
         &self,
         bootstrap: SocketAddr,
@@ -105,14 +102,10 @@ impl Programs {
         topic: &str,
         file: &Path,
         lines_per_second: u64,
-        has_apache: bool,
     ) -> Result<Subprocess, Failure> {
         let file = file.display().to_string();
         let rate = lines_per_second.to_string();
-        let mut arguments = vec!["--topic", topic, "--file", &file, "--rate", &rate];
-        if has_apache {
-            arguments.push("--one-at-a-time");
-        }
+        let arguments = ["--topic", topic, "--file", &file, "--rate", &rate];
         Subprocess::start("produce", &self.python("produce", bootstrap, &arguments), folder)
     }
 

@@ -32,7 +32,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let address = broker.setup.address();
     harness.programs.create(address, folder, &["lines:4", "counts:4"])?;
     let mut producer =
-        harness.programs.produce(address, folder, "lines", &file, LINES_PER_SECOND, false)?;
+        harness.programs.produce(address, folder, "lines", &file, LINES_PER_SECOND)?;
     let mut follower = harness.programs.follow(address, folder, "counts")?;
     let mut instances = Vec::new();
     for index in 0..INSTANCES {

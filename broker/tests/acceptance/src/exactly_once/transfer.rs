@@ -51,7 +51,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     harness.programs.create(address, folder, &["transfers:6", "movements:4"])?;
     let programs = &harness.programs;
     let mut producer =
-        programs.produce(address, folder, "transfers", &file, TRANSFERS_PER_SECOND, false)?;
+        programs.produce(address, folder, "transfers", &file, TRANSFERS_PER_SECOND)?;
     let mut follower = programs.follow(address, folder, "movements")?;
     let moments: Vec<Duration> = (0..harness.pace.transfer_kills)
         .map(|_| Duration::from_millis(UPTIME_MS_MIN) + harness.chance(UPTIME_MS_MAX))
