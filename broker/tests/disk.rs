@@ -576,8 +576,9 @@ fn a_first_batch_that_the_disk_refused_is_not_overtaken_by_the_second() {
     }
     std::fs::remove_file(mount.at.join("filler")).expect("the filler");
     resumed(&mut client, &topic, Instant::now());
-    // Soon after a refusal, the next batch gets the same error once.
-    assert_ne!(send(&mut client, 2, 20_000), ErrorCode::None);
+    // If the refusal is less than 10 seconds old, the next batch gets the same error once.
+    let code = send(&mut client, 2, 20_000);
+    assert!(matches!(code, ErrorCode::KafkaStorageError | ErrorCode::OutOfOrderSequenceNumber));
     for producer in [1, 2] {
         assert_eq!(send(&mut client, producer, 20_000), ErrorCode::OutOfOrderSequenceNumber);
         assert_eq!(send(&mut client, producer, 0), ErrorCode::None);

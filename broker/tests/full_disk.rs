@@ -343,8 +343,9 @@ fn a_full_disk_allows_metadata_changes_and_a_clean_stop_and_keeps_producers_in_o
     assert_eq!(send(1, 0), ErrorCode::KafkaStorageError);
     fs::remove_file(filler).expect("the filler");
     eventually("another producer", || send(2, 0).is_none().then_some(()));
-    // Soon after a refusal, the next batch gets the same error once.
-    assert_ne!(send(1, 1), ErrorCode::None);
+    // If the refusal is less than 10 seconds old, the next batch gets the same error once.
+    let code = send(1, 1);
+    assert!(matches!(code, ErrorCode::KafkaStorageError | ErrorCode::OutOfOrderSequenceNumber));
     assert_eq!(send(1, 1), ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!([send(1, 0), send(1, 1)], [ErrorCode::None; 2]);
 }
