@@ -37,6 +37,8 @@ pub enum Lack {
     ControllerQueue,
     /// Memory for the last batches of idempotent producers.
     ProducerMemory,
+    /// Room to remember the refused batches of idempotent producers.
+    RefusedBatches,
     /// Memory for groups, offsets, transactional ids and share coordinators.
     CoordinatorMemory,
     /// Memory for fetch sessions, share sessions and share partitions.
@@ -79,6 +81,7 @@ impl Lack {
         Lack::ControllerMemory,
         Lack::ControllerQueue,
         Lack::ProducerMemory,
+        Lack::RefusedBatches,
         Lack::CoordinatorMemory,
         Lack::SessionMemory,
         Lack::RequestMemory,
@@ -147,6 +150,13 @@ impl Lack {
                 remedy: "It forgets those that have been idle longest, and would append their \
                          retries twice. Make applications keep their producers, or raise \
                          --memory.",
+            },
+            Lack::RefusedBatches => Words {
+                label: "refused_batches",
+                resource: "room to remember refused batches",
+                remedy: "It forgets the oldest, which later batches could then overtake. Check for \
+                         a full disk, for missing replicas, and for a client that keeps writing to \
+                         the wrong broker or to unknown partitions.",
             },
             Lack::CoordinatorMemory => Words {
                 label: "coordinator_memory",

@@ -2,6 +2,7 @@
 //!
 //! - [`replica`]: one partition's log, its replication, its high watermark and its waiters.
 //! - [`validate`]: what a batch must satisfy before it is appended.
+//! - [`refused`]: how an idempotent producer's batches stay in order after a refusal.
 //! - [`tier`]: how segments go to a bucket and leave the disk.
 //! - [`fetch_session`]: incremental fetches (KIP-227).
 //! - [`topics`], [`gather`]: which shard has a partition, and requests that need several shards.
@@ -14,6 +15,7 @@ pub mod condition;
 pub mod datadir;
 pub mod fetch_session;
 pub mod gather;
+pub mod refused;
 pub mod replica;
 pub mod slab;
 pub mod space;

@@ -14,7 +14,6 @@
 //! request's batches, and that size counts against the connection's share of the turn.
 
 mod crossing;
-mod gaps;
 mod prefetch;
 mod slow;
 mod verify;
@@ -38,7 +37,8 @@ use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::waits::Wait;
 use ringlog_partition::condition::Condition;
 use ringlog_partition::gather::{ByShard, Gathers};
-use ringlog_partition::replica::early::{EarlyProducers, RequestedTopic, UnknownPartitions};
+use ringlog_partition::refused::early::{EarlyProducers, RequestedTopic, UnknownPartitions};
+use ringlog_partition::refused::gaps::Gaps;
 use ringlog_partition::replica::{Acks, Guard, Partition, Role, TopicName, Waiter, WaitsFor};
 use ringlog_partition::slab::{LogKey, ProduceKey, SharePartitionKey, Slab, VerificationKey};
 use ringlog_partition::topics::{Place, Topic};
@@ -55,7 +55,6 @@ use ringlog_wire::header::RequestHeader;
 use smallvec::SmallVec;
 
 pub use self::crossing::Landed;
-use self::gaps::Gaps;
 use self::slow::{Allowance, REQUEST_WORK, TURN_WORK};
 use self::verify::{PendingVerification, Unverified, origin_of};
 use self::waiting::Queues;
@@ -698,7 +697,7 @@ impl Produces {
         }
     }
 
-    /// Makes a leader's `refusal` retriable if it is about a [gap](gaps) that this broker has
+    /// Makes a leader's `refusal` retriable if it is about a [gap](Gaps) that this broker has
     /// caused. If it is retriable already, notes the gap that it leaves.
     fn excuse_gap(
         &mut self,
@@ -1004,15 +1003,26 @@ impl Produces {
         );
     }
 
+    /// Forgets old refusals, and reports who has made their tables overflow.
+    fn expire_refusals(&mut self, cx: &mut Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        let topics = [self.refused_sequences.expire(now_ms), self.gaps.expire(now_ms)];
+        for id in topics.into_iter().flatten() {
+            let name = cx.world.topics.with_id(id).map_or("a deleted topic", |it| &it.name.name);
+            cx.refused(Lack::RefusedBatches, Fault::Client, &format!("the producers of {name}"));
+        }
+        if let Some(principal) = self.unknown.expire(now_ms) {
+            cx.refused(Lack::RefusedBatches, Fault::Client, &principal);
+        }
+    }
+
     /// Answers requests whose timeout has passed. Their unacknowledged records may still become
     /// durable.
     pub fn expire(&mut self, cx: &mut Context<'_>) {
         if self.queues.has_client_caused_wait(cx.core.now()) {
             cx.shared.outcomes().excuse_producers(cx.core.now());
         }
-        self.refused_sequences.expire(cx.core.steady_ms());
-        self.unknown.expire(cx.core.steady_ms());
-        self.gaps.expire(cx.core.steady_ms());
+        self.expire_refusals(cx);
         for key in self.pending.overdue(cx.core.now()) {
             let Some(pending) = self.pending.get_mut(key) else { continue };
             for entry in pending.entries.iter_mut().filter(|entry| !entry.done) {

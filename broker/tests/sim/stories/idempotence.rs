@@ -1,9 +1,14 @@
 //! An idempotent producer keeps its epoch when the broker refuses some of its batches in flight.
 
+use ringlog_client::requests;
+use ringlog_console::health;
+use ringlog_partition::refused::REFUSALS_MAX;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
+use ringlog_wire::api::produce::{self, ProduceResponse};
+use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
-use super::health::assert_problems;
+use super::health::{assert_problems, survey};
 use super::records::{ALL, of_producer};
 use super::{Setup, Story, seconds, tell_with_own};
 
@@ -87,5 +92,44 @@ fn a_producer_that_never_fills_its_gap_does_not_make_the_broker_unhealthy() {
         }
         assert_problems(&story, 1, &[]).await;
         assert_eq!(send(&story, 1, 30).await, ErrorCode::OutOfOrderSequenceNumber);
+    });
+}
+
+/// Sends broker 2 more batches than it can remember, each with another producer id.
+async fn flood(story: &Story, topic: &str, code: ErrorCode) {
+    let batch_of = |producer_id| {
+        let mut batch = BatchBuilder::new(BatchOptions { producer_id, ..Default::default() });
+        batch.push(0, None, None, &[]);
+        batch.finish()
+    };
+    for ids in Vec::from_iter(0..=REFUSALS_MAX as i64).chunks(10_000) {
+        let request = requests::produce(topic, ids.iter().map(|id| (0, batch_of(*id))), ALL, 1000);
+        let response: ProduceResponse = story.call(2, &produce::API, 11, &request).await.unwrap();
+        assert!(response.responses[0].partition_responses.iter().all(|it| it.error_code == code));
+    }
+}
+
+async fn assert_overflow_is_reported(story: &Story, whom: &str) {
+    sim::sleep(seconds(2)).await;
+    let health = health::health(&survey(story, 2).await);
+    let warning = format!("room to remember refused batches for {whom}");
+    assert!(health.is_good && health.body.to_string().contains(&warning), "{health:?}");
+}
+
+#[test]
+fn a_flood_of_refusals_is_reported_and_leaves_other_topics_in_order() {
+    tell_with_own(Setup { shards: 1, ..PAIR }, async |story| {
+        story.create_topic("flooded", 1, &[1, 2], &[]).await;
+        story.create_topic(TOPIC, 1, &[1, 2], &[]).await;
+        sim::sleep(seconds(1)).await;
+        flood(&story, "flooded", ErrorCode::NotLeaderOrFollower).await;
+        assert_eq!(send(&story, 2, 1).await, ErrorCode::NotLeaderOrFollower);
+        flood(&story, "flooded", ErrorCode::NotLeaderOrFollower).await;
+        story.elect(TOPIC, 2).await;
+        assert_overflow_is_reported(&story, "the producers of flooded").await;
+        assert_later_batches_get(&story, 2, ErrorCode::NotLeaderOrFollower).await;
+
+        flood(&story, "missing", ErrorCode::UnknownTopicOrPartition).await;
+        assert_overflow_is_reported(&story, "User:ANONYMOUS").await;
     });
 }

@@ -9,31 +9,29 @@
 //! Invariant: a gap is excused only for the batch right behind the latest refused one. So a
 //! producer whose earlier batch never comes learns of the gap at its next attempt.
 
-use std::collections::HashMap;
-
 use ringlog_metadata::TopicPartition;
 use ringlog_storage::producer::sequence_after;
-use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::BatchHeader;
+use ringlog_wire::{ErrorCode, Uuid};
+
+use super::Table;
 
 /// Milliseconds for which a refusal is repeated. `/health` reports only errors that last longer, so
 /// a client cannot turn one refusal into a problem of the broker.
 const REMEMBERED_MS: i64 = 10_000;
-/// The most refusals to remember, which take 6 MiB. Further producers get Kafka's answer.
-const REFUSALS_MAX: usize = 100_000;
 
 /// A producer's latest refused batch.
+#[derive(Debug)]
 struct Refusal {
     epoch: i16,
     /// The first sequence number of the batch behind it.
     next_sequence: i32,
     code: ErrorCode,
-    at_ms: i64,
 }
 
-/// The latest refusal of each idempotent producer, by partition and producer id.
-#[derive(Default)]
-pub(super) struct Gaps(HashMap<(TopicPartition, i64), Refusal>);
+/// The latest refusal of each idempotent producer in each partition. Its owner is the topic.
+#[derive(Debug, Default)]
+pub struct Gaps(Table<Uuid, Refusal>);
 
 impl Gaps {
     /// Notes that a batch was refused with a `code` after which its producer sends it again.
@@ -48,18 +46,15 @@ impl Gaps {
         if batch.producer_id < 0 || batch.is_transactional() {
             return;
         }
-        let key = (to, batch.producer_id);
-        if self.0.len() < REFUSALS_MAX || self.0.contains_key(&key) {
-            let next_sequence = sequence_behind(batch);
-            let epoch = batch.producer_epoch;
-            self.0.insert(key, Refusal { epoch, next_sequence, code, at_ms: now_ms });
-        }
+        let next_sequence = sequence_behind(batch);
+        let refusal = Refusal { epoch: batch.producer_epoch, next_sequence, code };
+        self.0.insert(&to.topic, (to, batch.producer_id), refusal, now_ms);
     }
 
     /// The error of the producer's latest refused batch, if `batch` is right behind that one. The
     /// caller refuses `batch` with it, which makes it the latest.
     pub fn excuse(&mut self, to: TopicPartition, batch: &BatchHeader) -> Option<ErrorCode> {
-        let refusal = self.0.get_mut(&(to, batch.producer_id))?;
+        let refusal = self.0.get_mut(&to.topic, (to, batch.producer_id))?;
         if refusal.epoch != batch.producer_epoch || refusal.next_sequence != batch.base_sequence {
             return None;
         }
@@ -67,9 +62,10 @@ impl Gaps {
         Some(refusal.code)
     }
 
-    /// Forgets old refusals, however often they were repeated.
-    pub fn expire(&mut self, now_ms: i64) {
-        self.0.retain(|_, refusal| now_ms - refusal.at_ms < REMEMBERED_MS);
+    /// Forgets old refusals, however often they were repeated. After an overflow, this returns the
+    /// topic that had the most.
+    pub fn expire(&mut self, now_ms: i64) -> Option<Uuid> {
+        self.0.expire(now_ms - REMEMBERED_MS)
     }
 }
 

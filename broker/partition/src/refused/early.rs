@@ -6,11 +6,7 @@
 //! while the log opens and the second accepted just afterwards. The first would then never be
 //! accepted, yet librdkafka would report it as delivered because a later batch was. This module
 //! makes the second batch wait for the first.
-//!
-//! Invariant: at most [`PRODUCERS_MAX`] refusals are remembered, each for at most
-//! [`REMEMBERED_MS`].
 
-use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use ringlog_metadata::TopicPartition;
@@ -19,36 +15,57 @@ use ringlog_storage::producer::ProducerTable;
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::BatchHeader;
 
+use super::{Key, Table};
+
 /// Milliseconds for which a refusal is remembered. This is longer than clients retry by default
 /// (`delivery.timeout.ms`).
 const REMEMBERED_MS: i64 = 300_000;
-/// The most refusals to remember, which take 6 MiB. The limit is high because a full disk refuses
-/// every new producer of every partition at once.
-const PRODUCERS_MAX: usize = 100_000;
 
 /// A producer's first refused batch.
 #[derive(Clone, Copy, Debug)]
 struct Refused {
     epoch: i16,
     sequence: i32,
-    at_ms: i64,
 }
 
-/// The first refused batch of each producer, by partition and producer id.
+impl Refused {
+    fn of(header: &BatchHeader) -> Refused {
+        Refused { epoch: header.producer_epoch, sequence: header.base_sequence }
+    }
+
+    fn precedes(self, other: Refused) -> bool {
+        self.epoch == other.epoch && self.sequence < other.sequence
+    }
+}
+
+impl<O: Ord + Clone> Table<O, Refused> {
+    fn keep_first(&mut self, owner: &O, key: Key, refused: Refused, now_ms: i64) {
+        if !self.get_mut(owner, key).is_some_and(|known| known.precedes(refused)) {
+            self.insert(owner, key, refused, now_ms);
+        }
+    }
+
+    /// Whether a batch follows a refused one. If it is the retry, this forgets the refusal.
+    fn must_wait(&mut self, owner: &O, to: TopicPartition, header: &BatchHeader) -> bool {
+        let key = (to, header.producer_id);
+        let Some(known) = self.get_mut(owner, key) else { return false };
+        let must_wait = known.precedes(Refused::of(header));
+        if !must_wait {
+            self.remove(owner, key);
+        }
+        must_wait
+    }
+}
+
+/// The first refused batch of each producer in each partition. Its owner is the topic.
 #[derive(Debug, Default)]
-pub struct EarlyProducers(HashMap<(TopicPartition, i64), Refused>);
+pub struct EarlyProducers(Table<Uuid, Refused>);
 
 impl EarlyProducers {
-    /// Notes that the log of `topic_partition` refused the batch with this header.
-    pub fn refused(&mut self, topic_partition: TopicPartition, header: &BatchHeader, now_ms: i64) {
-        if header.producer_id >= 0 {
-            let epoch = header.producer_epoch;
-            let sequence = header.base_sequence;
-            self.remember(
-                topic_partition,
-                header.producer_id,
-                Refused { epoch, sequence, at_ms: now_ms },
-            );
+    /// Notes that the log of `to` refused the batch with this header.
+    pub fn refused(&mut self, to: TopicPartition, header: &BatchHeader, now_ms: i64) {
+        if header.has_producer_id() {
+            self.0.keep_first(&to.topic, (to, header.producer_id), Refused::of(header), now_ms);
         }
     }
 
@@ -64,42 +81,22 @@ impl EarlyProducers {
         for (id, producer) in producers.iter() {
             let mut batches = producer.batches().iter();
             if let Some(batch) = batches.find(|batch| batch.last_offset >= high_watermark) {
-                let epoch = producer.epoch;
-                let sequence = batch.first_sequence();
-                self.remember(topic_partition, id, Refused { epoch, sequence, at_ms: now_ms });
+                let refused = Refused { epoch: producer.epoch, sequence: batch.first_sequence() };
+                self.0.keep_first(&topic_partition.topic, (topic_partition, id), refused, now_ms);
             }
-        }
-    }
-
-    fn remember(&mut self, topic_partition: TopicPartition, producer_id: i64, refused: Refused) {
-        let key = (topic_partition, producer_id);
-        let is_first = match self.0.get(&key) {
-            Some(known) => known.epoch != refused.epoch || refused.sequence < known.sequence,
-            None => self.0.len() < PRODUCERS_MAX,
-        };
-        if is_first {
-            self.0.insert(key, refused);
         }
     }
 
     /// Whether a batch must wait because an earlier batch of its producer was refused and has not
     /// been retried yet.
-    pub fn must_wait(&mut self, topic_partition: TopicPartition, header: &BatchHeader) -> bool {
-        if self.0.is_empty() || header.producer_id < 0 {
-            return false;
-        }
-        let Some(known) = self.0.get(&(topic_partition, header.producer_id)) else { return false };
-        let must_wait =
-            known.epoch == header.producer_epoch && header.base_sequence > known.sequence;
-        if !must_wait {
-            self.0.remove(&(topic_partition, header.producer_id));
-        }
-        must_wait
+    pub fn must_wait(&mut self, to: TopicPartition, header: &BatchHeader) -> bool {
+        header.has_producer_id() && self.0.must_wait(&to.topic, to, header)
     }
 
-    /// Forgets refusals that their producers no longer retry.
-    pub fn expire(&mut self, now_ms: i64) {
-        self.0.retain(|_, known| now_ms - known.at_ms < REMEMBERED_MS);
+    /// Forgets refusals that their producers no longer retry. After an overflow, this returns the
+    /// topic that had the most.
+    pub fn expire(&mut self, now_ms: i64) -> Option<Uuid> {
+        self.0.expire(now_ms - REMEMBERED_MS)
     }
 }
 
@@ -107,14 +104,10 @@ impl EarlyProducers {
 /// a client may learn of a partition before the broker does. Such a partition has no owning shard
 /// yet, so the connection's shard remembers the refusal.
 ///
-/// Nobody checks the rights to an unknown topic id. So each principal has its own table, and can
-/// neither make another's batches wait nor take all the room.
+/// Nobody checks the rights to an unknown topic id. So the owner is the principal, which keeps one
+/// from making another's batches wait.
 #[derive(Debug, Default)]
-pub struct UnknownPartitions {
-    by_principal: BTreeMap<Principal, EarlyProducers>,
-    /// The refusals in all tables.
-    count: usize,
-}
+pub struct UnknownPartitions(Table<Principal, Refused>);
 
 /// A topic's name and id as a request gives them, and the client that sent the request.
 #[derive(Clone, Copy, Debug)]
@@ -136,37 +129,29 @@ impl UnknownPartitions {
         TopicPartition { topic: Uuid(u128::from(hash).to_be_bytes()), index }
     }
 
-    /// Notes that `records` were refused, unless their principal already has as many refusals as
-    /// there is room left.
+    /// Notes that `records` were refused.
     pub fn refused(&mut self, topic: RequestedTopic<'_>, index: i32, records: &[u8], now_ms: i64) {
         let Ok(header) = BatchHeader::parse(records) else { return };
-        let before = self.by_principal.get(topic.principal).map_or(0, |own| own.0.len());
-        if header.has_producer_id() && before < PRODUCERS_MAX - self.count {
-            let own = self.by_principal.entry(topic.principal.clone()).or_default();
-            own.refused(Self::key(topic, index), &header, now_ms);
-            self.count += own.0.len() - before;
+        if header.has_producer_id() {
+            let key = (Self::key(topic, index), header.producer_id);
+            self.0.keep_first(topic.principal, key, Refused::of(&header), now_ms);
         }
     }
 
     /// Whether `records` follow a refused batch that has not been retried on this shard yet.
     #[inline]
     pub fn is_overtaking(&mut self, topic: RequestedTopic<'_>, index: i32, records: &[u8]) -> bool {
-        let Some(own) = self.by_principal.get_mut(topic.principal) else { return false };
+        if !self.0.by_owner.contains_key(topic.principal) {
+            return false;
+        }
         let Ok(header) = BatchHeader::parse(records) else { return false };
-        let before = own.0.len();
-        let must_wait = own.must_wait(Self::key(topic, index), &header);
-        self.count -= before - own.0.len();
-        must_wait
+        self.0.must_wait(topic.principal, Self::key(topic, index), &header)
     }
 
-    /// Forgets refusals that their producers no longer retry.
-    pub fn expire(&mut self, now_ms: i64) {
-        self.by_principal.retain(|_, own| {
-            own.expire(now_ms);
-            own.0.shrink_to(2 * own.0.len());
-            !own.0.is_empty()
-        });
-        self.count = self.by_principal.values().map(|own| own.0.len()).sum();
+    /// Forgets refusals that their producers no longer retry. After an overflow, this returns the
+    /// principal that had the most.
+    pub fn expire(&mut self, now_ms: i64) -> Option<Principal> {
+        self.0.expire(now_ms - REMEMBERED_MS)
     }
 }
 
@@ -176,6 +161,7 @@ mod tests {
     use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
     use super::*;
+    use crate::refused::{REFUSALS_KEPT, REFUSALS_MAX};
 
     const OF: TopicPartition = TopicPartition { topic: Uuid::ZERO, index: 3 };
 
@@ -217,16 +203,18 @@ mod tests {
         let of_eve = named("new", &eve);
         let mut unknown = UnknownPartitions::default();
         let first = batch(7, 0, 0);
-        for index in 0..PRODUCERS_MAX as i32 {
-            unknown.refused(of_eve, index, &first, 0);
+        unknown.refused(of_bob, 1, &first, 0);
+        for index in 0..REFUSALS_MAX as i32 {
+            unknown.refused(of_eve, index, &first, 1);
         }
-        assert_eq!(unknown.count, PRODUCERS_MAX / 2);
-        unknown.refused(of_bob, 0, &first, 1);
+        assert_eq!(unknown.0.count, REFUSALS_KEPT);
+        unknown.refused(of_bob, 0, &first, 2);
         assert!(unknown.is_overtaking(of_bob, 0, &batch(7, 0, 1)));
-        unknown.expire(REMEMBERED_MS);
-        assert_eq!((unknown.count, unknown.by_principal.len()), (1, 1));
+        assert!(unknown.is_overtaking(of_bob, 1, &batch(7, 0, 1)));
+        assert_eq!(unknown.expire(1 + REMEMBERED_MS), Some(eve));
+        assert_eq!((unknown.0.count, unknown.0.by_owner.len()), (1, 1));
         assert!(!unknown.is_overtaking(of_bob, 0, &first));
-        assert_eq!(unknown.count, 0);
+        assert_eq!(unknown.0.count, 0);
     }
 
     #[test]
@@ -243,6 +231,15 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_is_remembered_from_the_latest_retry_on() {
+        let mut early = EarlyProducers::default();
+        early.refused(OF, &header(7, 0, 0), 0);
+        early.refused(OF, &header(7, 0, 0), 1);
+        early.expire(REMEMBERED_MS);
+        assert!(early.must_wait(OF, &header(7, 0, 1)));
+    }
+
+    #[test]
     fn a_new_epoch_and_time_end_the_wait() {
         let mut early = EarlyProducers::default();
         early.refused(OF, &header(7, 0, 5), 0);
@@ -251,6 +248,6 @@ mod tests {
         early.expire(REMEMBERED_MS);
         assert!(!early.must_wait(OF, &header(7, 0, 9)));
         early.refused(OF, &header(-1, -1, -1), 0);
-        assert!(early.0.is_empty());
+        assert_eq!(early.0.count, 0);
     }
 }
