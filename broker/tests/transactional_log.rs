@@ -112,6 +112,7 @@ impl End {
             topics: vec![WritableTxnMarkerTopic { name, partition_indexes: indexes.to_vec() }],
             coordinator_epoch: self.coordinator_epoch,
             transaction_version: self.version,
+            sender: 0,
         }
     }
 }

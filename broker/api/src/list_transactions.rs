@@ -93,7 +93,7 @@ fn inquire(
     if !own.iter().map(|it| it.index).eq(coordinators) {
         return Err(ErrorCode::NotCoordinator);
     }
-    let subrequest = move || txn::Inquire { questions: questions.clone() };
+    let subrequest = move || txn::Inquire::new(questions.clone());
     let respond = move |_: &View<'_>, answers: Responses<txn::Inquire>| {
         let answers: Vec<_> = answers.collect();
         let greatest = |at| answers.iter().map(|it| Finding::in_answer(it, at)).max();

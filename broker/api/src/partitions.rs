@@ -2,6 +2,7 @@
 
 use std::marker::PhantomData;
 
+use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_partition::datadir::homes::Extent;
 use ringlog_partition::topics::Place;
@@ -64,7 +65,7 @@ operations! {
     DeleteRecords => i64,
     ListProducers => Vec<ProducerState>,
     MeasureSize => Extent,
-    WriteMarker => (),
+    WriteMarker => Option<Fingerprint>,
 }
 
 /// Finds where a leader epoch ends. The result is `None` if no such epoch is known.

@@ -4,11 +4,13 @@
 //! coordinator, or from an administrator who aborts a hanging transaction (`kafka-transactions
 //! abort`, rule 43 of `wire/PROTOCOL.md`). The response is sent once every marker is replicated.
 
+use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_metadata::access::{Operation, Resource};
+use ringlog_metadata::features::has_marker_sender;
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::write_txn_markers::{
-    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
-    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    SENDER_COORDINATOR, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
+    WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use ringlog_wire::error::ErrorCode;
 
@@ -17,7 +19,11 @@ use crate::partitions::{MarkerSource, Operations, Results, WriteMarker};
 
 /// Answers a WriteTxnMarkers request.
 pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest) -> Outcome {
-    let source = source_of(world, request);
+    let is_broker =
+        world.policy().guard(request).allows(Operation::ClusterAction, Resource::CLUSTER);
+    // The markers of an Apache coordinator look like those of Kafka's tools.
+    let has_unnamed_senders =
+        world.image.brokers.values().any(|it| !has_marker_sender(&it.features));
     let mut subrequests = Operations::new();
     for ending in &body.markers {
         let marker = Marker {
@@ -27,6 +33,11 @@ pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest
             coordinator_epoch: ending.coordinator_epoch,
         };
         let version = ending.transaction_version;
+        let source = match ending.sender {
+            SENDER_COORDINATOR if is_broker => MarkerSource::OtherCoordinator,
+            0 if is_broker && has_unnamed_senders => MarkerSource::OtherCoordinator,
+            _ => MarkerSource::Operator,
+        };
         let subrequest = WriteMarker { marker, version, source };
         for topic in &ending.topics {
             for index in &topic.partition_indexes {
@@ -35,20 +46,6 @@ pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest
         }
     }
     request.call_partitions(subrequests, move |answers| response(&body, answers))
-}
-
-/// Tells coordinators from operators. A super user has a broker's rights, so the client id counts
-/// too. Whoever forges it could also do worse with those rights.
-fn source_of(world: &World, request: &Request<'_>) -> MarkerSource {
-    let id = request.client_id.unwrap_or_default();
-    let is_named = id.starts_with("ringlog-") && id.ends_with("-markers")
-        || id.starts_with("broker-") && id.ends_with("-txn-marker-sender");
-    let guard = world.policy().guard(request);
-    if is_named && guard.allows(Operation::ClusterAction, Resource::CLUSTER) {
-        MarkerSource::OtherCoordinator
-    } else {
-        MarkerSource::Operator
-    }
 }
 
 /// Answers a client that lacks the right on the cluster.
@@ -65,7 +62,7 @@ struct Written<'a> {
     producer_id: i64,
     topic: &'a str,
     index: i32,
-    error: Option<ErrorCode>,
+    result: Result<Option<Fingerprint>, ErrorCode>,
 }
 
 /// Builds a response with one result per producer. Given several results, Kafka's coordinator would
@@ -83,7 +80,7 @@ fn response(
                 producer_id: ending.producer_id,
                 topic: &topic.name,
                 index,
-                error: answer.err(),
+                result: answer,
             }));
         }
     }
@@ -91,7 +88,8 @@ fn response(
     all.sort_by_key(|it| (it.producer_id, it.topic, it.index));
     let partition = |same: &[Written<'_>]| WritableTxnMarkerPartitionResult {
         partition_index: same[0].index,
-        error_code: same.iter().find_map(|it| it.error).unwrap_or(ErrorCode::None),
+        error_code: same.iter().find_map(|it| it.result.err()).unwrap_or(ErrorCode::None),
+        fingerprint: same[0].result.ok().flatten().map_or(0, Fingerprint::get),
     };
     let topic = |same: &[Written<'_>]| WritableTxnMarkerTopicResult {
         name: same[0].topic.into(),

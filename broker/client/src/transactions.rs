@@ -110,6 +110,7 @@ impl Admin {
             topics: vec![WritableTxnMarkerTopic { name: topic.into(), partition_indexes }],
             coordinator_epoch: found.coordinator_epoch.max(0),
             transaction_version: 0,
+            sender: write_txn_markers::SENDER_OPERATOR,
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker] };
         let response: WriteTxnMarkersResponse =

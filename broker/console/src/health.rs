@@ -534,12 +534,20 @@ fn hanging_transactions(survey: &Survey) -> Vec<String> {
 
 fn settled_transactions(survey: &Survey) -> Vec<String> {
     let partition = survey.snapshots.iter().find_map(|it| it.recently_settled.as_ref());
-    Vec::from_iter(partition.map(|partition| {
+    let settled = partition.map(|partition| {
         format!(
             "Hanging transactions were settled, for example in {partition}. Consumers may have \
              seen only a part of them. The log names each one."
         )
-    }))
+    });
+    let partition = survey.snapshots.iter().find_map(|it| it.recently_forgotten.as_ref());
+    let forgotten = partition.map(|partition| {
+        format!(
+            "Transactions were aborted because their outcome is unknown, for example in \
+             {partition}. Their producers may have committed them. The log names each one."
+        )
+    });
+    settled.into_iter().chain(forgotten).collect()
 }
 
 fn refused_clients(survey: &Survey) -> Vec<String> {

@@ -70,15 +70,6 @@ impl Clock {
         }
     }
 
-    /// Converts the timestamps in a leader's questions to the steady clock.
-    pub fn read_questions(self, event: &mut txn::Event) {
-        if let txn::Event::Inquire(_, txn::Inquire { questions }) = event {
-            for it in questions.iter_mut() {
-                self.of_wall(&mut it.timestamp);
-            }
-        }
-    }
-
     /// Converts the timestamps of outgoing transaction records to wall-clock time.
     pub fn stamp_transactions(self, output: &mut txn::Output) {
         for record in &mut output.records {

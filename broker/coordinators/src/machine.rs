@@ -52,7 +52,7 @@ impl Event {
     /// Whether handling this event takes time in proportion to the coordinator's whole state.
     pub fn visits_everything(&self) -> bool {
         match self {
-            Event::Transaction(txn::Event::Inquire(_, txn::Inquire { questions })) => {
+            Event::Transaction(txn::Event::Inquire(_, txn::Inquire { questions, .. })) => {
                 questions.iter().any(|it| it.is_abandoned)
             }
             _ => self.query() == Some(QueryKind::List),
@@ -269,7 +269,9 @@ impl Machine {
                 of_groups(groups.step(clock.now_ms, event, &topics, new_uuid), clock)
             }
             (State::Transactions(transactions), Event::Transaction(mut event)) => {
-                clock.read_questions(&mut event);
+                if let txn::Event::Inquire(_, inquire) = &mut event {
+                    inquire.look_up_leaders(topics.metadata.image);
+                }
                 transactions.follow_features(topics.metadata.image);
                 of_transactions(transactions.step(clock.now_ms, event, next_producer_id), clock)
             }

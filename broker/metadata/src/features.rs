@@ -109,6 +109,20 @@ pub fn has_no_bucket(features: &[FeatureRange]) -> bool {
     features.iter().any(|range| range.name == NO_BUCKET)
 }
 
+/// Another feature that only marks a registration. The coordinators of a broker that has it name
+/// themselves as the sender of their transaction markers.
+const MARKER_SENDER: &str = "ringlog.marker.sender";
+
+/// The range with which a broker says that its markers name their sender.
+pub fn marker_sender() -> FeatureRange {
+    FeatureRange { name: MARKER_SENDER.into(), min: 0, max: 1 }
+}
+
+/// Whether a registration has the feature of [`marker_sender`].
+pub fn has_marker_sender(features: &[FeatureRange]) -> bool {
+    features.iter().any(|range| range.name == MARKER_SENDER)
+}
+
 /// Levels of a fresh cluster, in the order Kafka writes them.
 pub const FRESH: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),

@@ -318,6 +318,8 @@ pub struct Snapshot {
     pub hanging_transactions: Vec<String>,
     /// A partition in which a hanging transaction was settled in the last 10 minutes.
     pub recently_settled: Option<String>,
+    /// The same for a transaction that was aborted because its outcome was unknown.
+    pub recently_forgotten: Option<String>,
     /// The replicas in the log directories whose space [is low](SpaceFigures::is_low).
     pub on_low_space: Vec<ReplicaSize>,
     /// The full metrics, if they were requested.

@@ -3,6 +3,7 @@
 //! v1: by duration (KIP-994).  v2: by a pattern of the transactional id (KIP-1152).
 
 use super::Api;
+use crate::Uuid;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
@@ -25,25 +26,31 @@ messages! {
         /// The regular expression of the transactional ids wanted; null or empty for all.
         transactional_id_pattern: Option<String> => 2+, null 2+;
         /// Ringlog's own field, which Kafka ignores: what a partition's leader wants to know.
-        questions: Vec<Question> => 0+ ignorable, tag 10040;
+        questions: Vec<Question> => 0+ ignorable, tag 10042;
         /// Ringlog's own field: the partitions of `__transaction_state` that have to answer.
-        coordinators: Vec<i32> => 0+ ignorable, tag 10041;
+        coordinators: Vec<i32> => 0+ ignorable, tag 10043;
     }
 
     /// A leader's question about a transaction that is open in its partition.
     Question, flexible 0 {
         /// The topic's name.
         topic: String => 0+;
+        /// The topic's id.
+        topic_id: Uuid => 0+;
         /// The partition's index.
         partition: i32 => 0+;
+        /// The epoch in which the sender leads the partition.
+        leader_epoch: i32 => 0+;
         /// The producer id.
         producer_id: i64 => 0+;
         /// The epoch of the transaction's records.
         producer_epoch: i16 => 0+;
-        /// The timestamp of the transaction's last batch, in milliseconds since 1970.
-        timestamp: i64 => 0+;
+        /// A hash of the transaction's position in the log, as in a WriteTxnMarkers response.
+        fingerprint: i64 => 0+;
         /// Whether all coordinators have said that they do not run the transaction.
         is_abandoned: bool => 0+;
+        /// Whether the transaction was still open after its coordinator had confirmed that.
+        may_fence: bool => 0+;
     }
 
     /// The transactional ids.
@@ -57,7 +64,7 @@ messages! {
         /// The ids that this broker coordinates.
         transaction_states: Vec<TransactionState> => 0+;
         /// Ringlog's own field: the answer to each question, in place of the ids.
-        findings: Vec<i8> => 0+ ignorable, tag 10040;
+        findings: Vec<i8> => 0+ ignorable, tag 10042;
     }
 
     /// A transactional id.

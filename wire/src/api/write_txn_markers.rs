@@ -10,6 +10,11 @@ use crate::message::messages;
 pub const API: Api =
     Api { key: 27, name: "WriteTxnMarkers", min: 1, max: 2, advertised_min: 1, flexible_from: 1 };
 
+/// The [`WritableTxnMarker::sender`] of Ringlog's coordinators.
+pub const SENDER_COORDINATOR: i8 = 1;
+/// The [`WritableTxnMarker::sender`] of Ringlog's commands and console.
+pub const SENDER_OPERATOR: i8 = 2;
+
 messages! {
     /// Asks partition leaders to write the markers that end transactions.
     WriteTxnMarkersRequest, flexible 1 {
@@ -31,6 +36,8 @@ messages! {
         coordinator_epoch: i32 => 0+;
         /// The transaction version. From 2 on, a marker's epoch is higher than its transaction's.
         transaction_version: i8 => 2+ ignorable;
+        /// Ringlog's own field, which Kafka ignores: one of the `SENDER_*` constants, or 0.
+        sender: i8 => 1+ ignorable, tag 10042;
     }
 
     /// A topic that the transaction has written to.
@@ -69,5 +76,8 @@ messages! {
         partition_index: i32 => 0+;
         /// The partition's error.
         error_code: ErrorCode => 0+;
+        /// Ringlog's own field: a hash of the position of the transaction that the marker has
+        /// ended, or 0.
+        fingerprint: i64 => 1+ ignorable, tag 10042;
     }
 }

@@ -60,6 +60,9 @@ messages! {
         client_transaction_version: i16 => 1+, tag 2;
         /// The epoch of the next transaction, or -1.
         next_producer_epoch: i16 => 1+, tag 3, default -1;
+        /// Ringlog's own field, which Kafka ignores (KIP-915): the fingerprints with which the
+        /// leaders have acknowledged the markers of a completed transaction.
+        fingerprints: Vec<i64> => 1+ ignorable, tag 10042;
     }
 
     /// The partitions of one topic in a transaction.

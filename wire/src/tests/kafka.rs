@@ -132,12 +132,14 @@ fn write_txn_markers_version_2() {
         topics: vec![topic],
         coordinator_epoch: 9,
         transaction_version: 2,
+        sender: 0,
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
     check(2, request, "02000000000000010200030102027402000000030000000009020000");
     let partition = WritableTxnMarkerPartitionResult {
         partition_index: 3,
         error_code: ErrorCode::InvalidProducerEpoch,
+        fingerprint: 0,
     };
     let topic = WritableTxnMarkerTopicResult { name: text("t"), partitions: vec![partition] };
     let marker = WritableTxnMarkerResult { producer_id: 258, topics: vec![topic] };

@@ -16,11 +16,8 @@ pub const MARKER_RETRY_MS: i64 = 50;
 /// Milliseconds until the abort of a timed-out transaction is retried, if the abort needs a new
 /// producer id and none is available.
 pub const PRODUCER_ID_RETRY_MS: i64 = 100;
-/// The bytes of past decisions that a coordinator remembers: about 800 small transactions.
+/// The bytes of past decisions that a coordinator remembers: about 1,000 small transactions.
 pub(super) const DECISIONS_BYTES_MAX: usize = 64 * 1024;
-/// By how many milliseconds a record's timestamp can precede the start of its transaction, because
-/// the record waits in its producer. An older timestamp does not identify a transaction.
-pub(super) const RECORD_LEAD_MS_MAX: i64 = 2000;
 /// The approximate memory of a transaction in progress in bytes, excluding its id and partitions.
 pub(super) const ENTRY_BYTES: usize = 1_200;
 /// The approximate memory of a transaction's topic in bytes, excluding the topic's name.
@@ -33,6 +30,8 @@ const _: () = assert!(8 * PARTITIONS_PER_TRANSACTION_MAX < 2 * RECORD_BYTES_MAX)
 // A timer call can exceed its limit by one record, and must still fit the default
 // max.message.bytes.
 const _: () = assert!(RECORD_BYTES_MAX + TIMER_BYTES_MAX < 1_000_000);
+// The same holds for a completed transaction's record, with a fingerprint for each partition.
+const _: () = assert!(8 * PARTITIONS_PER_TRANSACTION_MAX + TIMER_BYTES_MAX < 950_000);
 
 /// The transaction coordinator's settings. Times are in milliseconds and at least 1.
 #[derive(Clone, Debug)]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
+use ringlog_metadata::Image;
 use ringlog_wire::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use ringlog_wire::api::add_partitions_to_txn::AddPartitionsToTxnTransaction;
 use ringlog_wire::api::end_txn::EndTxnRequest;
@@ -10,6 +11,7 @@ use ringlog_wire::api::init_producer_id::InitProducerIdRequest;
 use ringlog_wire::api::list_transactions::Question;
 use ringlog_wire::error::ErrorCode;
 
+use super::settle::Fingerprint;
 use super::state::State;
 use crate::Ticket;
 
@@ -114,6 +116,9 @@ pub struct MarkerWritten {
     /// The outcome. UNKNOWN_TOPIC_OR_PARTITION means that the marker's recipient does not know
     /// the partition.
     pub result: ErrorCode,
+    /// The transaction that the marker has ended. A repeated marker ends none, and an Apache leader
+    /// names none.
+    pub fingerprint: Option<Fingerprint>,
 }
 
 /// One id of a DescribeTransactions request.
@@ -135,6 +140,21 @@ pub struct List {
 pub struct Inquire {
     /// The transactions, of any coordinator.
     pub questions: Vec<Question>,
+    /// The leader epoch of each question's partition, according to the coordinator's metadata.
+    pub(super) leader_epochs: Vec<Option<i32>>,
+}
+
+impl Inquire {
+    /// The request with these questions.
+    pub fn new(questions: Vec<Question>) -> Inquire {
+        Inquire { leader_epochs: vec![None; questions.len()], questions }
+    }
+
+    /// Takes the leader epochs from the metadata by which the coordinator sends its markers.
+    pub(crate) fn look_up_leaders(&mut self, image: &Image) {
+        let epoch = |it: &Question| Some(image.partition(it.topic_id, it.partition)?.leader_epoch);
+        self.leader_epochs = self.questions.iter().map(epoch).collect();
+    }
 }
 
 /// The filters of ListTransactions. A listed transaction must pass all of them.

@@ -3,40 +3,46 @@
 //! A producer has often begun its next transaction when the question arrives, so the coordinator
 //! remembers its latest decisions. A load finds those again that compaction has left in the log.
 //!
-//! In transaction version 2, the epoch identifies a transaction. In version 1, nothing does. There,
-//! the outcome is known if all decisions for the partition since the record's timestamp agree.
+//! A commit of transaction version 2 is recognised by its epoch. Any other decision is recognised
+//! by the [fingerprints](super::settle::Fingerprint) with which leaders acknowledged its markers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
 use ringlog_wire::api::list_transactions::Question;
 use twox_hash::XxHash3_64;
 
 use super::ProducerIds;
 use super::command::Output;
-use super::config::{DECISIONS_BYTES_MAX, RECORD_LEAD_MS_MAX};
+use super::config::DECISIONS_BYTES_MAX;
+use super::event::Inquire;
 use super::machine::{Entry, Transactions};
 use super::record::tombstone;
 use super::settle::Finding;
-use super::state::{EPOCH_BUMP_SINCE, EPOCH_EXHAUSTED, Ending, State, Transaction};
+use super::state::{EPOCH_EXHAUSTED, Ending, State, Transaction};
 use crate::memory::heap_bytes;
 
 #[derive(Debug)]
-struct Decision {
-    producer_id: i64,
-    marker_epoch: i16,
-    committed: bool,
-    is_of_version_2: bool,
-    start_ms: i64,
-    decided_ms: i64,
-    /// The [`hash`] of each partition.
-    partitions: Box<[u64]>,
+enum Decision {
+    /// A commit of version 2, with the [`hash`] of each partition.
+    ByEpoch {
+        producer_id: i64,
+        marker_epoch: i16,
+        partitions: Box<[u64]>,
+    },
+    ByFingerprint {
+        committed: bool,
+        fingerprints: Box<[i64]>,
+    },
 }
 
 impl Decision {
     fn bytes(&self) -> usize {
-        size_of::<Decision>() + heap_bytes(size_of_val(&*self.partitions))
+        let list_bytes = match self {
+            Decision::ByEpoch { partitions, .. } => size_of_val(&**partitions),
+            Decision::ByFingerprint { fingerprints, .. } => size_of_val(&**fingerprints),
+        };
+        size_of::<Decision>() + heap_bytes(list_bytes)
     }
 }
 
@@ -57,62 +63,68 @@ pub(super) struct Decisions {
 }
 
 impl Decisions {
-    /// Remembers a transaction that is in a PREPARE_* state.
-    pub fn note(&mut self, transaction: &Transaction) {
+    /// Remembers a transaction that is in progress, if it is a commit of version 2.
+    pub fn prepared(&mut self, transaction: &Transaction) {
+        if !transaction.is_commit_of_version_2() {
+            return;
+        }
+        let topics = transaction.partitions.iter();
+        let hashes = topics.flat_map(|(topic, all)| all.iter().map(|index| hash(topic, *index)));
+        self.push(Decision::ByEpoch {
+            producer_id: transaction.producer_id,
+            marker_epoch: transaction.producer_epoch,
+            partitions: hashes.collect(),
+        });
+    }
+
+    /// Remembers a completed transaction, if it has fingerprints.
+    pub fn completed(&mut self, transaction: &Transaction, fingerprints: &[i64]) {
+        if !fingerprints.is_empty() {
+            let committed = transaction.state == State::CompleteCommit;
+            self.push(Decision::ByFingerprint { committed, fingerprints: fingerprints.into() });
+        }
+    }
+
+    fn push(&mut self, decision: Decision) {
         while self.bytes > DECISIONS_BYTES_MAX
             && let Some(oldest) = self.latest.pop_front()
         {
             self.bytes -= oldest.bytes();
         }
-        let topics = transaction.partitions.iter();
-        let hashes = topics.flat_map(|(topic, all)| all.iter().map(|index| hash(topic, *index)));
-        let decision = Decision {
-            producer_id: transaction.producer_id,
-            marker_epoch: transaction.producer_epoch,
-            committed: transaction.state == State::PrepareCommit,
-            is_of_version_2: transaction.client_version >= EPOCH_BUMP_SINCE,
-            start_ms: transaction.start_ms,
-            decided_ms: transaction.update_ms,
-            partitions: hashes.collect(),
-        };
         self.bytes += decision.bytes();
         self.latest.push_back(decision);
     }
 
     /// Whether the transaction was committed, if that is known. `current` is its producer's state.
     fn outcome(&self, question: &Question, current: Option<&Transaction>) -> Option<bool> {
-        let mut candidates = Vec::from_iter(self.latest.iter().filter(|it| {
-            // The abort that fences a producer of version 1 has the next epoch too.
-            it.producer_id == question.producer_id
-                && match lead(it.marker_epoch, question) {
-                    0 => !it.is_of_version_2,
-                    1 => it.is_of_version_2 || !it.committed,
-                    _ => false,
+        for decision in &self.latest {
+            match decision {
+                Decision::ByFingerprint { committed, fingerprints } => {
+                    if fingerprints.contains(&question.fingerprint) {
+                        return Some(*committed);
+                    }
                 }
-        }));
-        if candidates.is_empty() {
-            let last = current.filter(|it| {
-                it.client_version >= EPOCH_BUMP_SINCE && lead(it.producer_epoch, question) == 1
-            });
-            return last.is_some_and(|it| it.state == State::CompleteCommit).then_some(true);
+                Decision::ByEpoch { producer_id, marker_epoch, partitions } => {
+                    if *producer_id == question.producer_id && lead(*marker_epoch, question) == 1 {
+                        // A coordinator that has lost records can give an epoch out twice.
+                        let partition = hash(&question.topic, question.partition);
+                        return partitions.contains(&partition).then_some(true);
+                    }
+                }
+            }
         }
-        let partition = hash(&question.topic, question.partition);
-        candidates.retain(|it| it.partitions.contains(&partition));
-        if candidates.iter().any(|it| it.is_of_version_2 && it.committed) {
-            return Some(true);
-        }
-        // Times are rounded to milliseconds. A client stamps its record right after the previous
-        // decision, and a group coordinator stamps offsets right before their own.
-        let rounding_ms = if question.topic == OFFSETS_TOPIC { -2 } else { 1 };
-        candidates.retain(|it| it.decided_ms > question.timestamp.saturating_add(rounding_ms));
-        let first = candidates.first()?;
-        let is_plausible = first.start_ms <= question.timestamp.saturating_add(RECORD_LEAD_MS_MAX);
-        let agree = candidates.iter().all(|it| it.committed == first.committed);
-        (is_plausible && agree).then_some(first.committed)
+        let last = current.filter(|it| lead(it.producer_epoch, question) == 1)?;
+        last.is_commit_of_version_2().then_some(true)
     }
 }
 
 impl Entry {
+    /// Whether the transaction is committed, if it is the one whose markers are being written.
+    fn outcome(&self, question: &Question) -> Option<bool> {
+        let is_own = self.markers.as_ref()?.fingerprints.contains(&question.fingerprint);
+        is_own.then_some(self.transaction.state == State::PrepareCommit)
+    }
+
     /// Whether a marker is still to come for the producer's open transaction.
     fn runs(&self, question: &Question) -> bool {
         let (partitions, lead_max) = match &self.markers {
@@ -128,7 +140,7 @@ impl Transactions {
     pub(super) fn inquire(
         &mut self,
         now_ms: i64,
-        questions: &[Question],
+        Inquire { questions, leader_epochs }: &Inquire,
         ids: ProducerIds<'_>,
         out: &mut Output,
     ) -> Vec<Finding> {
@@ -142,8 +154,14 @@ impl Transactions {
         let asked = BTreeSet::from_iter(questions.iter().map(|it| it.producer_id));
         let owners = searched.filter(|(_, it)| asked.contains(&it.producer_id));
         let owners = BTreeMap::from_iter(owners.map(|(id, it)| (it.producer_id, Arc::from(id))));
-        let finding = |it: &Question| self.judge(now_ms, it, owners.get(&it.producer_id), ids, out);
-        questions.iter().map(finding).collect()
+        let findings = questions.iter().zip(leader_epochs).map(|(question, leader_epoch)| {
+            if *leader_epoch != Some(question.leader_epoch) {
+                // The marker may have gone to another leader.
+                return Finding::NoAnswer;
+            }
+            self.judge(now_ms, question, owners.get(&question.producer_id), ids, out)
+        });
+        findings.collect()
     }
 
     fn judge(
@@ -154,7 +172,8 @@ impl Transactions {
         ids: ProducerIds<'_>,
         out: &mut Output,
     ) -> Finding {
-        if id.and_then(|id| self.entries.get(id)).is_some_and(|it| it.runs(question)) {
+        let entry = id.and_then(|id| self.entries.get(id));
+        if entry.is_some_and(|it| it.runs(question)) {
             return Finding::Running;
         }
         if !question.is_abandoned {
@@ -163,7 +182,8 @@ impl Transactions {
         let current = id.and_then(|id| self.find(id)).map(|(_, it)| it.into_owned());
         // The answer to an earlier question may have used up the producer id.
         let current = current.filter(|it| it.producer_id == question.producer_id);
-        if let Some(committed) = self.decisions.outcome(question, current.as_ref()) {
+        let remembered = self.decisions.outcome(question, current.as_ref());
+        if let Some(committed) = remembered.or_else(|| entry?.outcome(question)) {
             return if committed { Finding::Committed } else { Finding::Aborted };
         }
         let Some((id, current)) = id.zip(current) else { return Finding::Unknown };
@@ -173,6 +193,9 @@ impl Transactions {
         }
         if current.state.is_prepared() {
             return Finding::NoAnswer;
+        }
+        if !question.may_fence {
+            return Finding::Unfenced;
         }
         // The producer may believe that the transaction is still running, and must not commit the
         // rest of it. Nor may its epoch be given out again, if this log has lost that too.

@@ -19,9 +19,7 @@ use super::config::{
     ENTRY_BYTES, PARTITION_BYTES, PRODUCER_ID_RETRY_MS, TIMER_BYTES_MAX, TIMER_IDS_MAX,
     TOPIC_BYTES, TxnConfig,
 };
-use super::event::{
-    AddOffsets, AddPartitions, Describe, EndTxn, Event, InitProducerId, Inquire, List,
-};
+use super::event::{AddOffsets, AddPartitions, Describe, EndTxn, Event, InitProducerId, List};
 use super::idle::{IdleIds, idle_bytes};
 use super::inquiry::Decisions;
 use super::markers::PendingMarkers;
@@ -84,7 +82,11 @@ impl Transactions {
         let TransactionRecord::TransactionLog { key, value } = record else { return Ok(()) };
         let id = key.transactional_id;
         match value {
-            Some(value) => self.put(&Arc::from(&*id), transaction_of(&id, &value)?, None),
+            Some(value) => {
+                let transaction = transaction_of(&id, &value)?;
+                self.decisions.completed(&transaction, &value.fingerprints);
+                self.put(&Arc::from(&*id), transaction, None);
+            }
             None => self.forget(&id),
         }
         Ok(())
@@ -130,8 +132,8 @@ impl Transactions {
                 self.describe(to, transactional_id, &mut out);
             }
             Event::List(to, List { filters }) => self.list(now_ms, to, &filters, &mut out),
-            Event::Inquire(to, Inquire { questions }) => {
-                let findings = self.inquire(now_ms, &questions, ids, &mut out);
+            Event::Inquire(to, request) => {
+                let findings = self.inquire(now_ms, &request, ids, &mut out);
                 out.reply(to, Response::Findings(findings));
             }
             Event::TopicsDeleted { topics } => self.topics_deleted(now_ms, &topics, &mut out),
@@ -281,9 +283,7 @@ impl Transactions {
         if transaction.state.is_idle() {
             return self.idle.insert(id, &transaction);
         }
-        if transaction.state.is_prepared() {
-            self.decisions.note(&transaction);
-        }
+        self.decisions.prepared(&transaction);
         self.entries.insert(id.clone(), Entry { transaction, markers, deadline_ms: None, bytes });
     }
 

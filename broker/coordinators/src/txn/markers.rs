@@ -12,6 +12,7 @@ use super::command::{Command, Markers, Output, Response};
 use super::config::{MARKER_RETRY_MS, PARKED_PER_TRANSACTION_MAX};
 use super::event::MarkerWritten;
 use super::machine::Transactions;
+use super::record::record_with_fingerprints;
 use super::state::{State, TopicPartitions, Transaction, pairs, take};
 use crate::Ticket;
 
@@ -20,6 +21,8 @@ use crate::Ticket;
 pub(super) struct PendingMarkers {
     /// Partitions that have no marker yet.
     pub(super) left: TopicPartitions,
+    /// What the markers have ended so far, unless the epoch identifies the transaction.
+    pub(super) fingerprints: Vec<i64>,
     /// The partitions whose marker must be retried.
     failed: TopicPartitions,
     /// The partitions that were unknown at the last attempt. A partition counts as deleted only
@@ -103,6 +106,7 @@ impl Transactions {
             topic,
             partition,
             result,
+            fingerprint,
         } = written;
         let Some((id, transaction)) = self.find(&transactional_id) else { return };
         if transaction.identity() != (producer_id, producer_epoch) {
@@ -116,6 +120,9 @@ impl Transactions {
         let Some(markers) = &mut entry.markers else { return };
         if !markers.left.get(&topic).is_some_and(|indexes| indexes.contains(&partition)) {
             return;
+        }
+        if !entry.transaction.is_commit_of_version_2() {
+            markers.fingerprints.extend(fingerprint.map(i64::from));
         }
         match result {
             // The partition needs no retry: it has the marker, has seen a newer epoch, or cannot
@@ -192,9 +199,11 @@ impl Transactions {
     /// Moves to COMPLETE_* once all markers are written, and resumes the waiting requests.
     pub(super) fn complete(&mut self, now_ms: i64, id: &Arc<str>, out: &mut Output) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        let parked = entry.markers.take().map(|markers| markers.parked).unwrap_or_default();
+        let PendingMarkers { parked, fingerprints, .. } = entry.markers.take().unwrap_or_default();
         let completed = entry.transaction.completed(now_ms);
-        self.change(now_ms, id, completed, out);
+        self.decisions.completed(&completed, &fingerprints);
+        out.records.push(record_with_fingerprints(id, &completed, fingerprints));
+        self.put(id, completed, None);
         for parked in parked {
             self.add_for(now_ms, id, parked, out);
         }

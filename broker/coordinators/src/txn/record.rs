@@ -30,8 +30,18 @@ pub(super) fn tombstone(id: &str) -> TransactionRecord {
 
 /// The record that stores a transactional id's state.
 pub(super) fn record_of(id: &str, transaction: &Transaction) -> TransactionRecord {
+    record_with_fingerprints(id, transaction, Vec::new())
+}
+
+/// The same, with what the markers of a completed transaction have ended.
+pub(super) fn record_with_fingerprints(
+    id: &str,
+    transaction: &Transaction,
+    fingerprints: Vec<i64>,
+) -> TransactionRecord {
     let key = TransactionLogKey { transactional_id: id.to_owned() };
-    TransactionRecord::TransactionLog { key, value: Some(value_of(transaction)) }
+    let value = TransactionLogValue { fingerprints, ..value_of(transaction) };
+    TransactionRecord::TransactionLog { key, value: Some(value) }
 }
 
 /// Reads a transactional id's state from a record's value.

@@ -6,20 +6,29 @@
 //! 1. Does any of them still run the transaction? That question is cheap, and changes nothing.
 //! 2. If none does and the transaction is still open, how did it end? A coordinator answers that
 //!    only after a write to its log, which a deposed coordinator cannot complete.
+//! 3. If the outcome is unknown and the transaction is still open, the coordinator fences the
+//!    producer, and the leader aborts.
 //!
 //! Invariants:
 //! - An answer counts only for the transaction that was open when the leader asked. A coordinator
 //!   stops running a transaction in a partition only after the marker was written. So if that
 //!   transaction is still open after the answer, one of the two logs has lost records.
-//! - A transaction is committed only if a coordinator remembers that decision.
+//! - That holds only for the current leader, so a coordinator answers no other.
+//! - A transaction is committed only if a coordinator remembers that decision. It is recognised by
+//!   what brokers have written, and never by a timestamp, which belongs to the application.
 //! - An Apache coordinator can only describe its current state, which may be outdated or hidden by
 //!   ACLs. Unless that state shows a later epoch, the leader waits out the longest timeout.
 
+use std::num::NonZeroI64;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_storage::epochs::EpochCache;
 use ringlog_storage::producer::{ProducerEntry, ProducerTable};
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_transactions::TransactionState;
 use ringlog_wire::api::list_transactions::Question;
+use twox_hash::XxHash3_64;
 
 use super::config::TxnConfig;
 use super::state::State;
@@ -32,9 +41,45 @@ const RETRY_MS: i64 = 500;
 const MARKERS_MS: i64 = 15_000;
 /// A transaction hangs if no coordinator has claimed to run it for this many milliseconds.
 const UNCLAIMED_MS_MAX: i64 = 60_000;
-/// We assume that a producer takes this many milliseconds from a record to a transaction after its
-/// restart. Nothing else tells that transaction from the record's own at an Apache coordinator.
-pub(super) const RESTART_MS_MIN: i64 = 150;
+
+/// Identifies the records of one transaction in one partition. A leader acknowledges a marker with
+/// it, so the coordinator recognises the transaction if the partition loses that marker.
+pub type Fingerprint = NonZeroI64;
+
+/// A partition as its leader knows it.
+#[derive(Clone, Copy)]
+pub struct LeaderLog<'a> {
+    /// The topic's name.
+    pub topic: &'a str,
+    /// The topic's id and the partition's index.
+    pub partition: TopicPartition,
+    /// The epoch in which this broker leads.
+    pub leader_epoch: i32,
+    /// The log's producers.
+    pub producers: &'a ProducerTable,
+    /// The leader epochs of the log's records.
+    pub epochs: &'a EpochCache,
+}
+
+impl LeaderLog<'_> {
+    /// The fingerprint of the producer's open transaction, if it has one.
+    ///
+    /// A log that has lost records goes on in a new leader epoch. So the epoch of the last batch
+    /// changes if another transaction takes the same offsets, or joins one without a marker.
+    pub fn fingerprint(&self, producer_id: i64) -> Option<Fingerprint> {
+        let entry = self.producers.get(producer_id)?;
+        let first_offset = entry.transaction_first_offset?;
+        let last_epoch = self.epochs.epoch_for_offset(entry.heard_at.max(first_offset));
+        let fields: [&[u8]; _] = [
+            &self.partition.topic.0,
+            &self.partition.index.to_be_bytes(),
+            &producer_id.to_be_bytes(),
+            &first_offset.to_be_bytes(),
+            &last_epoch.unwrap_or(-1).to_be_bytes(),
+        ];
+        Fingerprint::new(XxHash3_64::oneshot(&fields.concat()) as i64 | 1)
+    }
+}
 
 /// What a coordinator says about an open transaction. The greatest of all coordinators' findings
 /// counts. The numbers go over the wire.
@@ -45,23 +90,25 @@ pub enum Finding {
     Unknown = 0,
     /// It does not seem to run the transaction, but that is not certain.
     Unproven = 1,
-    /// It is unreachable, loading or busy.
+    /// It is unreachable, loading or busy, or knows of another leader epoch.
     NoAnswer = 2,
+    /// It does not know the outcome, and the producer could still commit in that epoch.
+    Unfenced = 3,
     /// It does not know the outcome, and the producer cannot commit in that epoch any more.
-    Forgotten = 3,
+    Forgotten = 4,
     /// It has aborted the transaction.
-    Aborted = 4,
+    Aborted = 5,
     /// It has committed the transaction.
-    Committed = 5,
+    Committed = 6,
     /// It will send a marker.
-    Running = 6,
+    Running = 7,
 }
 
 impl Finding {
     /// The finding with this number. A number of a later version counts as no answer.
     pub fn from_id(id: i8) -> Finding {
         use Finding::*;
-        let all = [Unknown, Unproven, Forgotten, Aborted, Committed, Running];
+        let all = [Unknown, Unproven, Unfenced, Forgotten, Aborted, Committed, Running];
         all.into_iter().find(|it| *it as i8 == id).unwrap_or(NoAnswer)
     }
 
@@ -78,15 +125,12 @@ impl Finding {
         };
         let mut topics = described.topics.iter().filter(|it| it.topic == question.topic);
         let has_partition = topics.any(|it| it.partitions.contains(&question.partition));
-        // In transaction version 1, a commit in the next epoch is that of a restarted producer.
-        let had_begun = described.transaction_start_time_ms
-            <= question.timestamp.saturating_add(RESTART_MS_MIN);
         match (i32::from(described.producer_epoch) - i32::from(question.producer_epoch), state) {
             (0, _) if has_partition => Finding::Running,
             (1, State::PrepareCommit | State::PrepareAbort) => Finding::Running,
             // Kafka shows the next epoch already while it tries to fence a producer.
             (..=0, _) | (1, State::Ongoing | State::PrepareEpochFence) => Finding::Unproven,
-            (1, State::CompleteCommit) if had_begun => Finding::Committed,
+            // A commit in the next epoch may be that of a restarted producer of version 1.
             _ => Finding::Forgotten,
         }
     }
@@ -107,6 +151,8 @@ pub struct Case {
     claimed_ms: i64,
     /// Since when no coordinator has claimed the transaction, although all have answered.
     abandoned_ms: Option<i64>,
+    /// Whether the last finding was [`Finding::Unfenced`].
+    may_fence: bool,
     /// The producer's last offset when the question in flight was asked.
     asked_at: Option<i64>,
 }
@@ -131,6 +177,7 @@ impl Case {
             seen_ms: now_ms,
             claimed_ms: now_ms,
             abandoned_ms: None,
+            may_fence: false,
             asked_at: None,
         })
     }
@@ -150,21 +197,18 @@ impl Case {
 
     /// The question for all coordinators, unless the transaction has ended. The answers to earlier
     /// questions must be dropped.
-    pub fn ask(
-        &mut self,
-        producers: &ProducerTable,
-        topic: &str,
-        partition: i32,
-    ) -> Option<Question> {
-        let entry = self.entry(producers)?;
-        self.asked_at = Some(entry.heard_at);
+    pub fn ask(&mut self, log: LeaderLog<'_>) -> Option<Question> {
+        self.asked_at = Some(self.entry(log.producers)?.heard_at);
         Some(Question {
-            topic: topic.into(),
-            partition,
+            topic: log.topic.into(),
+            topic_id: log.partition.topic,
+            partition: log.partition.index,
+            leader_epoch: log.leader_epoch,
             producer_id: self.producer_id,
             producer_epoch: self.producer_epoch,
-            timestamp: entry.timestamp,
+            fingerprint: log.fingerprint(self.producer_id)?.get(),
             is_abandoned: self.abandoned_ms.is_some(),
+            may_fence: self.may_fence,
         })
     }
 
@@ -181,6 +225,7 @@ impl Case {
         // In transaction version 1, newer records may belong to the producer's next transaction.
         let has_written = self.asked_at.take()? != entry.heard_at;
         self.due_ms = now_ms + RETRY_MS;
+        self.may_fence = finding == Finding::Unfenced;
         let is_settled = match (finding, self.abandoned_ms.take()) {
             (Finding::Running, _) => {
                 self.claimed_ms = now_ms;
@@ -188,7 +233,7 @@ impl Case {
                 false
             }
             (Finding::NoAnswer, _) => false,
-            (Finding::Unknown | Finding::Unproven, None) => {
+            (Finding::Unknown | Finding::Unproven, None) | (Finding::Unfenced, _) => {
                 self.abandoned_ms = Some(now_ms);
                 self.due_ms = now_ms;
                 false

@@ -149,6 +149,13 @@ impl Transaction {
         self.producer_epoch >= EPOCH_EXHAUSTED
     }
 
+    /// Whether this is a commit that its epoch identifies. No abort is, because the coordinator's
+    /// own aborts begin a new epoch for producers of any version.
+    pub(super) fn is_commit_of_version_2(&self) -> bool {
+        matches!(self.state, State::PrepareCommit | State::CompleteCommit)
+            && self.client_version >= EPOCH_BUMP_SINCE
+    }
+
     /// The number of partitions in the transaction.
     pub fn partition_count(&self) -> usize {
         self.partitions.values().map(BTreeSet::len).sum()

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_api::partitions::Answers;
+use ringlog_api::partitions::{Answers, PartitionOperation, WriteMarker};
 use ringlog_config::random_uuid;
 use ringlog_coordinators::memory::Memory;
 use ringlog_coordinators::{
@@ -563,7 +563,7 @@ impl Coordinators {
             return;
         }
         for ((topic, partition), answer) in markers.partitions.into_iter().zip(answers) {
-            let error = answer.err();
+            let fingerprint = answer.map(WriteMarker::response);
             let event = txn::Event::MarkerWritten(txn::MarkerWritten {
                 transactional_id: markers.transactional_id.clone(),
                 producer_id,
@@ -571,7 +571,8 @@ impl Coordinators {
                 coordinator_epoch,
                 topic,
                 partition,
-                result: error.unwrap_or(ErrorCode::None),
+                result: fingerprint.err().unwrap_or(ErrorCode::None),
+                fingerprint: fingerprint.ok().flatten(),
             });
             let event = Event::Transaction(event);
             self.decide(cx, log_key, |machine, context| machine.step(event, context));

@@ -10,7 +10,6 @@ use std::time::Instant;
 use ringlog_api as api;
 use ringlog_api::fetch::Grant;
 use ringlog_api::outcome::{AfterForward, Failure, Wrapped};
-use ringlog_api::partitions::Answer;
 use ringlog_api::right::Screened;
 use ringlog_api::table::{Handler, ListenerKind, Row};
 use ringlog_api::{Outcome, ReplyTo, Request, right, table};
@@ -51,7 +50,7 @@ use crate::logs::retention::RetentionChecks;
 use crate::logs::usage::UsageMeter;
 use crate::memory::account::{Charge, Use};
 use crate::message::event::{Event, ShareEvent, StateCaller};
-use crate::message::{Answered, Completion, CoordinatorCaller, LinkMessage, Message};
+use crate::message::{Completion, CoordinatorCaller, LinkMessage, Message};
 use crate::parts::publish::Publisher;
 use crate::peers::Peers;
 use crate::replication::{Replication, upkeep};
@@ -316,9 +315,7 @@ impl Parts {
                     self.produces.acknowledged(cx, log_key, request, waiter, error)
                 }
                 WaitsFor::Marker(call) => {
-                    let result =
-                        if error.is_none() { Ok(Answer::WriteMarker(())) } else { Err(error) };
-                    let answer = Answered { entry: waiter.entry, result };
+                    let answer = self.partition_calls.marker_result(call, waiter.entry, error);
                     self.partition_calls.answered(cx, &mut self.coordinators, call, [answer]);
                 }
             }

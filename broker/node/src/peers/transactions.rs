@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::partitions::Answer;
 use ringlog_coordinators::txn;
+use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_net::link::Link;
 use ringlog_net::resolver::Resolver;
 use ringlog_shard::CloseReason;
@@ -166,25 +167,27 @@ impl Call for RemoteMarker {
             }),
             coordinator_epoch: markers.coordinator_epoch,
             transaction_version: markers.transaction_version,
+            sender: write_txn_markers::SENDER_COORDINATOR,
         };
         WriteTxnMarkersRequest { markers: calls.iter().copied().map(marker).collect() }
     }
 
     fn answer(self, cx: &mut Context<'_>, response: &WriteTxnMarkersResponse) {
         let own = response.markers.iter().find(|it| it.producer_id == self.key());
-        let code = |(name, index): &(String, i32)| {
+        let outcome = |(name, index): &(String, i32)| {
             let topic = own?.topics.iter().find(|it| it.name == *name)?;
-            Some(topic.partitions.iter().find(|it| it.partition_index == *index)?.error_code)
+            let found = topic.partitions.iter().find(|it| it.partition_index == *index)?;
+            Some((found.error_code, Fingerprint::new(found.fingerprint)))
         };
         let answers = (0..).zip(&self.markers.partitions).map(|(entry, partition)| {
-            let result = match code(partition) {
-                Some(ErrorCode::None) => Ok(Answer::WriteMarker(())),
+            let result = match outcome(partition) {
+                Some((ErrorCode::None, fingerprint)) => Ok(Answer::WriteMarker(fingerprint)),
                 // The leader's metadata may lag, so only this broker's metadata decides that a
                 // topic is gone.
-                Some(ErrorCode::UnknownTopicOrPartition) | None => {
+                Some((ErrorCode::UnknownTopicOrPartition, _)) | None => {
                     Err(ErrorCode::NotLeaderOrFollower)
                 }
-                Some(code) => Err(code),
+                Some((code, _)) => Err(code),
             };
             Answered { entry, result }
         });

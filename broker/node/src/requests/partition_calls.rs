@@ -14,6 +14,7 @@ use ringlog_api::partitions::{
     Answer, Answers, FindEpochEnd, MarkerSource, PartitionRequest, PartitionRequests, WriteMarker,
 };
 use ringlog_coordinators::Markers;
+use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
 use ringlog_metrics::refusals::{Fault, Lack};
@@ -35,7 +36,7 @@ use crate::memory::pool::LogMemory;
 use crate::message::event::{Event, RemoteMarker};
 use crate::message::{AfterCheckpoint, Answered, Message, RequestEntry};
 use crate::requests::PARTS_WAIT_MAX;
-use crate::requests::settlements::{MarkerCaller, Settlements, append_marker, led};
+use crate::requests::settlements::{MarkerCaller, Settlements, append_marker, leader_log};
 
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
@@ -56,6 +57,14 @@ enum Origin {
 struct Pending {
     answers: Answers,
     origin: Origin,
+    /// The transactions that the request's markers end on this shard, by entry.
+    fingerprints: BTreeMap<u32, Fingerprint>,
+}
+
+impl Pending {
+    fn new(answers: Answers, origin: Origin) -> Pending {
+        Pending { answers, origin, fingerprints: BTreeMap::new() }
+    }
 }
 
 /// An entry of a request that asks for a marker in a partition of this shard.
@@ -151,7 +160,7 @@ impl PartitionCalls {
             };
             let answers = vec![Err(ErrorCode::UnknownServerError); markers.partitions.len()];
             let origin = Origin::Coordinator(coordinator, markers.clone());
-            let call_key = self.pending.insert(Pending { answers, origin });
+            let call_key = self.pending.insert(Pending::new(answers, origin));
             self.pending.add_parts(call_key, 1);
             cx.emit(Event::SendMarker(leader, RemoteMarker { call_key, markers }));
         }
@@ -229,7 +238,7 @@ impl PartitionCalls {
         coordinators: &mut Coordinators,
         key: PartitionCallKey,
     ) {
-        let Some(Pending { answers, origin }) = self.pending.remove(key) else { return };
+        let Some(Pending { answers, origin, .. }) = self.pending.remove(key) else { return };
         match origin {
             Origin::Client(client) => cx.respond(client, answers),
             Origin::Shard(shard, request, entries) => {
@@ -253,7 +262,7 @@ impl PartitionCalls {
         subrequests: PartitionRequests,
     ) -> PartitionCallKey {
         let answers = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();
-        let key = self.pending.insert(Pending { answers, origin });
+        let key = self.pending.insert(Pending::new(answers, origin));
         let mut remote = ByShard::default();
         let mut told = 0;
         let mut deletions = Vec::new();
@@ -427,8 +436,8 @@ impl PartitionCalls {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
         };
-        let producers = led(cx, log_key).ok_or(ErrorCode::NotLeaderOrFollower)?.log.producers();
-        let known = producers.get(marker.producer_id);
+        let log = leader_log(cx, log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let known = log.producers.get(marker.producer_id);
         if source == MarkerSource::OwnCoordinator
             && cx.shared.config.is_single_node()
             && let Some(known) = known
@@ -440,6 +449,11 @@ impl PartitionCalls {
         }
         let caller = MarkerCaller { call_key, entry, committed: marker.committed };
         if source != MarkerSource::Operator {
+            if let Some(pending) = self.pending.get_mut(call_key) {
+                pending
+                    .fingerprints
+                    .extend(log.fingerprint(marker.producer_id).map(|it| (entry, it)));
+            }
             // A marker has the epoch of its transaction or the next one, so it must not end an
             // older transaction. The coordinator repeats it after this error.
             let epoch = marker.producer_epoch.saturating_sub(1);
@@ -453,6 +467,14 @@ impl PartitionCalls {
             return self.settlements.request(cx, log_key, marker.producer_id, caller);
         }
         append_marker(cx, coordinators, log_key, &marker, version, &[caller])
+    }
+
+    /// The result for a marker that is replicated, or that has failed with `error`.
+    pub fn marker_result(&self, key: PartitionCallKey, entry: u32, error: ErrorCode) -> Answered {
+        let fingerprint = self.pending.get(key).and_then(|it| it.fingerprints.get(&entry)).copied();
+        let result =
+            if error.is_none() { Ok(Answer::WriteMarker(fingerprint)) } else { Err(error) };
+        Answered { entry, result }
     }
 
     /// Lists a partition's producers. `told` counts the producers that the request has listed.

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use ringlog_coordinators::txn::settle::{Case, Finding};
+use ringlog_coordinators::txn::settle::{Case, Finding, LeaderLog};
 use ringlog_coordinators::{Answer, TypedRequest, transaction_config, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
@@ -82,9 +82,21 @@ pub fn append_marker(
 }
 
 /// The partition `log_key`, if this shard leads it.
-pub fn led<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Partition<LogMemory>> {
+fn led<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Partition<LogMemory>> {
     let hosted = cx.logs.get(log_key).filter(|it| !it.deleted)?;
     hosted.partition.is_leader().then_some(&hosted.partition)
+}
+
+/// What the rules need to know of the partition `log_key`, if this shard leads it.
+pub fn leader_log<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<LeaderLog<'a>> {
+    let Partition { log, topic, index, leader_epoch, .. } = led(cx, log_key)?;
+    Some(LeaderLog {
+        topic: &topic.name,
+        partition: TopicPartition { topic: topic.id, index: *index },
+        leader_epoch: *leader_epoch,
+        producers: log.producers(),
+        epochs: log.epochs(),
+    })
 }
 
 /// A producer in a log.
@@ -139,6 +151,8 @@ pub struct Settlements {
     next_look_ms: i64,
     /// When a transaction was last settled, and in which partition.
     last_settled: Option<(i64, String)>,
+    /// The same for a transaction whose outcome was unknown.
+    last_forgotten: Option<(i64, String)>,
 }
 
 impl Settlements {
@@ -236,8 +250,7 @@ impl Settlements {
         due.sort_unstable();
         let asked = due.into_iter().filter_map(|(_, subject)| {
             let case = &mut self.watch(cx, subject)?.case;
-            let Partition { log, topic, index, .. } = led(cx, subject.log_key)?;
-            Some(((subject, Finding::Unknown), case.ask(log.producers(), &topic.name, *index)?))
+            Some(((subject, Finding::Unknown), case.ask(leader_log(cx, subject.log_key)?)?))
         });
         let (findings, questions): (Vec<_>, Vec<_>) = asked.take(QUESTIONS_MAX).unzip();
         if !questions.is_empty() {
@@ -305,6 +318,7 @@ impl Settlements {
         if let Err(code) = append_marker(cx, coordinators, subject.log_key, &marker, 0, callers) {
             return watched.refuse(cx, code);
         }
+        let first_offset = watched.case.first_offset;
         let faults = &mut cx.counters.faults;
         faults.transactions_settled += 1;
         let outcome = if marker.committed {
@@ -313,11 +327,12 @@ impl Settlements {
             "aborted, as its coordinator had decided"
         } else {
             faults.transactions_forgotten += 1;
+            self.last_forgotten = Some((now_ms, name.clone()));
             "aborted, because no coordinator knows its outcome"
         };
         tracing::warn!(
             partition = name,
-            first_offset = watched.case.first_offset,
+            first_offset,
             producer_id = subject.producer_id,
             "settled a hanging transaction: it is {outcome}"
         );
@@ -346,9 +361,17 @@ impl Settlements {
 
     /// A partition in which a transaction was settled recently.
     pub fn recently_settled(&self, cx: &Context<'_>) -> Option<String> {
-        let (at_ms, partition) = self.last_settled.as_ref()?;
-        (cx.core.steady_ms() - at_ms < MENTION_MS).then(|| partition.clone())
+        if_recent(cx, self.last_settled.as_ref()?)
     }
+
+    /// A partition in which a transaction with an unknown outcome was aborted recently.
+    pub fn recently_forgotten(&self, cx: &Context<'_>) -> Option<String> {
+        if_recent(cx, self.last_forgotten.as_ref()?)
+    }
+}
+
+fn if_recent(cx: &Context<'_>, (at_ms, partition): &(i64, String)) -> Option<String> {
+    (cx.core.steady_ms() - at_ms < MENTION_MS).then(|| partition.clone())
 }
 
 fn open_in<'a>(cx: &'a Context<'_>, log_key: LogKey) -> impl Iterator<Item = Subject> + use<'a> {
@@ -374,7 +397,7 @@ fn send(cx: &mut Context<'_>, caller: CoordinatorCaller, questions: &[Question])
             remote.entry(broker).or_default().push(index);
             continue;
         }
-        let request = txn::Inquire { questions: questions.to_vec() };
+        let request = txn::Inquire::new(questions.to_vec());
         cx.call_coordinator(caller, Ok(topic_partition), request.untyped());
         count += 1;
     }

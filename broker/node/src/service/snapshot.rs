@@ -108,6 +108,7 @@ pub fn snapshot(
         connection_warnings: if is_first { cx.shared.connections.warnings() } else { Vec::new() },
         hanging_transactions: parts.partition_calls.settlements.hanging(cx),
         recently_settled: parts.partition_calls.settlements.recently_settled(cx),
+        recently_forgotten: parts.partition_calls.settlements.recently_forgotten(cx),
         on_low_space: on_low_space(cx),
         figures,
     }

@@ -99,9 +99,13 @@ impl Producer {
             _ => 200,
         };
         let mut builder = BatchBuilder::new(options);
+        // Timestamps belong to the application. Only retention may depend on them.
+        let has_retention = client.history().retention.is_some();
+        let lag_ms =
+            if has_retention { 0 } else { client.random.pick(&[0, 0, 5000, 3_600_000, -5000]) };
         for _ in 0..records {
             let value = vec![id as u8 | 1; client.random.index(bytes_max)];
-            builder.push(sim::wall_ms(), Some(&id.to_be_bytes()), Some(&value), &[]);
+            builder.push(sim::wall_ms() - lag_ms, Some(&id.to_be_bytes()), Some(&value), &[]);
         }
         let bytes = builder.finish();
         let first_sent = sim::elapsed();

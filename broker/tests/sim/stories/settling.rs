@@ -1,4 +1,7 @@
-//! Transactions whose marker or whose coordinator's state is lost, and an operator's abort.
+//! Transactions whose marker or whose coordinator's state is lost, an operator's abort, and
+//! brokers that do not know that they were replaced.
+
+use std::time::Duration;
 
 use ringlog_client::requests;
 use ringlog_console::health::health;
@@ -36,19 +39,33 @@ struct Producer {
     story: Story,
     id: i64,
     epoch: i16,
+    /// The sequence number of the next record.
+    sequence: i32,
+    /// The broker that gets the records and the offsets.
+    leader: i32,
 }
 
 impl Producer {
     async fn start(story: &Story) -> Producer {
-        story.create_topic("orders", 1, &[LEADER], &[]).await;
-        story.create_topic(OFFSETS_TOPIC, 1, &[LEADER], &[]).await;
+        Producer::with_replicas(story, &[LEADER]).await
+    }
+
+    async fn with_replicas(story: &Story, replicas: &[i32]) -> Producer {
+        story.create_topic("orders", 1, replicas, &[]).await;
+        story.create_topic(OFFSETS_TOPIC, 1, replicas, &[]).await;
         story.create_topic(TRANSACTIONS_TOPIC, 2, &[COORDINATOR], &[]).await;
         sim::sleep(seconds(2)).await;
         let request = requests::init_producer_id(Some(ID), 600_000);
         let given: init_producer_id::InitProducerIdResponse =
             story.call(COORDINATOR, &init_producer_id::API, 4, &request).await.unwrap();
         assert_eq!(given.error_code, ErrorCode::None);
-        Producer { story: story.clone(), id: given.producer_id, epoch: given.producer_epoch }
+        Producer {
+            story: story.clone(),
+            id: given.producer_id,
+            epoch: given.producer_epoch,
+            sequence: 0,
+            leader: LEADER,
+        }
     }
 
     /// Repeats a request to the leader until it succeeds.
@@ -60,7 +77,7 @@ impl Producer {
     ) -> R {
         let deadline = sim::elapsed() + seconds(20);
         loop {
-            let response: R = self.story.call(LEADER, api, version, &request).await.unwrap();
+            let response: R = self.story.call(self.leader, api, version, &request).await.unwrap();
             sim::sleep(POLL).await;
             if error_of(&response).is_none() {
                 return response;
@@ -70,9 +87,11 @@ impl Producer {
     }
 
     /// Begins a transaction that has `number` as a record and as the group's offset.
-    async fn write(&self, number: i64, timestamp: i64) {
+    async fn write(&mut self, number: i64, timestamp: i64) {
         use txn_offset_commit::*;
-        let mut batch = BatchBuilder::new(BatchOptions::transactional(self.id, self.epoch, 0));
+        let options = BatchOptions::transactional(self.id, self.epoch, self.sequence);
+        self.sequence += 1;
+        let mut batch = BatchBuilder::new(options);
         batch.push(timestamp, None, Some(number.to_string().as_bytes()), &[]);
         let request = produce_request("orders", &[0], ALL, &batch.finish());
         self.insist::<produce::ProduceResponse>(&produce::API, 12, request).await;
@@ -101,7 +120,10 @@ impl Producer {
         };
         let response: end_txn::EndTxnResponse =
             self.story.call(COORDINATOR, &end_txn::API, version, &request).await.unwrap();
-        self.epoch = self.epoch.max(response.producer_epoch);
+        if response.producer_epoch > self.epoch {
+            self.epoch = response.producer_epoch;
+            self.sequence = 0;
+        }
         sim::sleep(seconds(2)).await;
         response.error_code
     }
@@ -144,9 +166,11 @@ fn a_lost_marker_is_written_again_with_the_decision_of_its_coordinator() {
     for (version, committed) in [(END_1, true), (END_1, false), (END_2, true), (END_2, false)] {
         tell_with_log(PAIR, async move |story, log| {
             let mut producer = Producer::start(&story).await;
-            producer.write(1, sim::wall_ms()).await;
+            producer.write(1, sim::wall_ms() - 5000).await;
             let files = story.broker(LEADER).copy_files();
             assert_eq!(producer.end(version, committed).await, ErrorCode::None);
+            story.kill(COORDINATOR);
+            story.start(COORDINATOR).await;
             roll_back(&story, LEADER, &files).await;
             sim::sleep(seconds(3)).await;
             assert_eq!(story.metric(LEADER, "ringlog_transactions_settled_total").await, 2);
@@ -189,13 +213,15 @@ fn the_next_transaction_does_not_decide_one_that_has_lost_its_marker() {
 
 #[test]
 fn a_transaction_that_its_coordinator_has_lost_is_aborted_and_cannot_commit() {
-    for has_operator in [false, true] {
+    for (version, has_operator) in [(END_1, false), (END_2, false), (END_2, true)] {
         tell_with_own(PAIR, async move |story| {
             let mut producer = Producer::start(&story).await;
-            producer.write(1, sim::wall_ms()).await;
-            producer.end(END_2, true).await;
+            // Both transactions have the same timestamp.
+            let timestamp = sim::wall_ms();
+            producer.write(1, timestamp).await;
+            producer.end(version, true).await;
             let files = story.broker(COORDINATOR).copy_files();
-            producer.write(2, sim::wall_ms()).await;
+            producer.write(2, timestamp).await;
             roll_back(&story, COORDINATOR, &files).await;
             sim::sleep(seconds(2)).await;
             if has_operator {
@@ -203,6 +229,8 @@ fn a_transaction_that_its_coordinator_has_lost_is_aborted_and_cannot_commit() {
             }
             sim::sleep(seconds(15)).await;
             assert_eq!(story.metric(LEADER, "ringlog_transactions_forgotten_total").await, 2);
+            let warnings = health(&survey(&story, LEADER).await).body["warnings"].to_string();
+            assert!(warnings.contains("outcome is unknown"), "{warnings}");
             producer.assert_committed(&["1"]).await;
             assert_eq!(producer.end(END_1, true).await, ErrorCode::ProducerFenced);
         });
@@ -223,5 +251,33 @@ fn neither_its_leader_nor_an_operator_aborts_a_live_transaction_with_old_timesta
         sim::sleep(seconds(2)).await;
         assert_eq!(producer.end(END_2, true).await, ErrorCode::None);
         producer.assert_committed(&["1"]).await;
+    });
+}
+
+/// Cuts [`LEADER`] off from the controller and from these brokers, and waits for its successor.
+async fn depose(producer: &mut Producer, others: &[i32], span: Duration) {
+    let story = &producer.story;
+    let ip = |id| story.broker(id).machine.ip();
+    story.cut_off(story.broker(LEADER), span);
+    for other in others {
+        sim::partition(ip(LEADER), ip(*other), span);
+    }
+    story.wait_until("another broker leads", || story.leader("orders") != LEADER).await;
+    sim::sleep(seconds(1)).await;
+    producer.leader = story.leader("orders");
+}
+
+#[test]
+fn a_deposed_leader_fences_no_producer() {
+    tell_with_own(Setup { brokers: 4, ..Setup::DEFAULT }, async |story| {
+        let mut producer = Producer::with_replicas(&story, &[LEADER, 3, 4]).await;
+        producer.write(1, sim::wall_ms() - 3_600_000).await;
+        depose(&mut producer, &[3, 4], seconds(30)).await;
+        producer.write(2, sim::wall_ms() - 3_600_000).await;
+        assert_eq!(producer.end(END_1, true).await, ErrorCode::None);
+        sim::sleep(seconds(30)).await;
+        producer.write(3, sim::wall_ms()).await;
+        assert_eq!(producer.end(END_1, true).await, ErrorCode::None);
+        producer.assert_committed(&["1", "2", "3"]).await;
     });
 }

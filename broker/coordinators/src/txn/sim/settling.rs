@@ -1,27 +1,32 @@
 //! Seeded simulation of leaders that [settle](crate::txn::settle) transactions. It runs the
 //! production coordinator, producer tables and cases. Leaders ask at any moment, as they do for an
 //! operator. Markers, questions and answers are delayed, and deposed coordinators answer too.
+//! Deposed leaders go on asking, and records have arbitrary timestamps.
 //!
 //! Invariants:
 //! - A transaction is settled only if its marker or its coordinator's state was lost.
 //! - A leader commits only what a producer has asked to commit. After a leader's abort, the
 //!   producer cannot commit.
-//! - A commit of version 2 stays a commit, if Ringlog's coordinator has lost nothing.
+//! - A commit stays a commit, if Ringlog's coordinator has lost nothing. In version 1, the partition
+//!   must have lost only the marker, and one coordinator must have sent all markers.
+//! - No question fences a producer while no log has lost anything.
 //! - In the end, no transaction is open.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringlog_metadata::TopicPartition;
 use ringlog_simulation::{Random, seeds};
+use ringlog_storage::epochs::EpochCache;
 use ringlog_storage::producer::{ProducerBatch, ProducerTable};
 use ringlog_storage::transaction::Marker;
-use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_transactions::Question;
+use ringlog_wire::{ErrorCode, Uuid};
 
 use super::partitions::{PARTITIONS, Write};
 use super::producers::{Producer, What};
 use super::world::read;
 use crate::Ticket;
-use crate::txn::settle::{Case, Finding, RESTART_MS_MIN};
+use crate::txn::settle::{Case, Finding, LeaderLog};
 use crate::txn::{
     Command, Describe, Event, Inquire, MarkerWritten, Markers, Output, Response, TransactionRecord,
     Transactions, TxnConfig,
@@ -32,6 +37,7 @@ const STEPS: usize = 1000;
 /// The ticket of a leader's question. The other tickets are the indexes of producers.
 const LEADER: Ticket = Ticket(u64::MAX);
 
+#[derive(Clone)]
 enum Batch {
     Records(ProducerBatch, usize),
     Marker(Marker),
@@ -46,6 +52,8 @@ enum Asking {
 }
 
 struct Leader {
+    epoch: i32,
+    epochs: EpochCache,
     log: Vec<Batch>,
     table: ProducerTable,
     cases: BTreeMap<i64, (Case, Asking)>,
@@ -54,14 +62,37 @@ struct Leader {
 }
 
 impl Leader {
-    fn with(log: Vec<Batch>) -> Leader {
-        let table = ProducerTable::new(1000);
-        let mut leader =
-            Leader { log: Vec::new(), table, cases: BTreeMap::new(), latest: BTreeMap::new() };
-        for batch in log {
-            leader.append(batch);
+    fn new(epoch: i32, epochs: EpochCache) -> Leader {
+        Leader {
+            epoch,
+            epochs,
+            log: Vec::new(),
+            table: ProducerTable::new(1000),
+            cases: BTreeMap::new(),
+            latest: BTreeMap::new(),
+        }
+    }
+
+    /// The next leader, which has the first `kept` batches.
+    fn successor(&self, kept: usize) -> Leader {
+        let mut leader = Leader::new(self.epoch + 1, self.epochs.clone());
+        leader.epochs.assign(leader.epoch, kept as i64);
+        for batch in &self.log[..kept] {
+            leader.append(batch.clone());
         }
         leader
+    }
+
+    /// The view of this leader, if its partition has the index `at` in [`PARTITIONS`].
+    fn view(&self, at: usize) -> LeaderLog<'_> {
+        let (topic, index) = PARTITIONS[at];
+        LeaderLog {
+            topic,
+            partition: TopicPartition { topic: Uuid([at as u8; 16]), index },
+            leader_epoch: self.epoch,
+            producers: &self.table,
+            epochs: &self.epochs,
+        }
     }
 
     fn append(&mut self, batch: Batch) {
@@ -91,6 +122,7 @@ struct Truth {
     wants_commit: bool,
     is_committed: bool,
     is_aborted_by_leader: bool,
+    has_lost_records: bool,
     /// The partitions that have had a marker after its records.
     ended_in: BTreeSet<usize>,
 }
@@ -101,18 +133,20 @@ struct World {
     config: TxnConfig,
     /// Whether leaders use only what an Apache coordinator would tell them.
     is_apache: bool,
-    /// How far the producers' timestamps lag.
-    lag_ms: i64,
     coordinator: Transactions,
     coordinator_epoch: i32,
     deposed: Option<Transactions>,
     log: Vec<Vec<TransactionRecord>>,
     state_losses: usize,
+    has_lost_batches: bool,
+    /// The ids and epochs of the producers whose markers were in flight at a failover.
+    interrupted: BTreeSet<(i64, i16)>,
     next_producer_id: i64,
     /// Each producer, with its request in flight.
     producers: Vec<(Producer, Option<What>)>,
     /// The markers in flight, each for one partition.
     markers: Vec<Markers>,
+    /// The leader of each partition, followed by the previous leader of each.
     leaders: Vec<Leader>,
     transactions: usize,
     truth: BTreeMap<usize, Truth>,
@@ -129,7 +163,6 @@ impl World {
         };
         World {
             is_apache: rng.chance(1, 4),
-            lag_ms: if rng.chance(1, 4) { 500_000 } else { 0 },
             rng,
             now_ms: 1_000_000,
             coordinator: Transactions::new(config.clone(), &Default::default()),
@@ -138,10 +171,12 @@ impl World {
             deposed: None,
             log: Vec::new(),
             state_losses: 0,
+            has_lost_batches: false,
+            interrupted: BTreeSet::new(),
             next_producer_id: 0,
             producers: Vec::new(),
             markers: Vec::new(),
-            leaders: PARTITIONS.iter().map(|_| Leader::with(Vec::new())).collect(),
+            leaders: (0..2 * PARTITIONS.len()).map(|_| Leader::new(0, EpochCache::new())).collect(),
             transactions: 0,
             truth: BTreeMap::new(),
             settled: Vec::new(),
@@ -159,17 +194,15 @@ impl World {
             match self.rng.index(200) {
                 0..50 => self.producer_acts(),
                 50..90 => self.marker_arrives(),
-                90..94 if loses_markers => {
-                    let mut log = std::mem::take(&mut self.leaders[partition].log);
-                    log.truncate(log.len().saturating_sub(self.rng.index(4)));
-                    self.leaders[partition] = Leader::with(log);
-                }
+                90..94 => self.change_leader(partition, loses_markers),
                 94 => self.fail_over(loses_state),
                 95 => self.pass(300),
+                96..110 => self.leader_acts(PARTITIONS.len() + partition),
                 _ => self.leader_acts(partition),
             }
         }
         self.deposed = None;
+        self.leaders.truncate(PARTITIONS.len());
         for _ in 0..100 {
             self.pass(100_000);
             for _ in 0..2 * PARTITIONS.len() {
@@ -197,6 +230,20 @@ impl World {
         }
     }
 
+    fn change_leader(&mut self, at: usize, loses_batches: bool) {
+        let old = &self.leaders[at];
+        let lost = if loses_batches { self.rng.index(4) } else { 0 };
+        let kept = old.log.len().saturating_sub(lost);
+        for batch in &old.log[kept..] {
+            self.has_lost_batches = true;
+            if let Batch::Records(_, txn) = batch {
+                self.truth.entry(*txn).or_default().has_lost_records = true;
+            }
+        }
+        self.leaders[PARTITIONS.len() + at] = old.successor(kept);
+        self.leaders.swap(at, PARTITIONS.len() + at);
+    }
+
     fn fail_over(&mut self, loses_state: bool) {
         if loses_state {
             self.log.truncate(self.log.len().saturating_sub(self.rng.index(12)));
@@ -214,7 +261,8 @@ impl World {
         let output = next.loaded(self.now_ms, self.coordinator_epoch);
         let deposed = std::mem::replace(&mut self.coordinator, next);
         self.deposed = (!loses_state).then_some(deposed);
-        self.markers.clear();
+        let in_flight = self.markers.drain(..);
+        self.interrupted.extend(in_flight.map(|it| (it.producer_id, it.producer_epoch)));
         for (_, request) in &mut self.producers {
             *request = None;
         }
@@ -265,9 +313,6 @@ impl World {
             // A leader does not verify a batch of an open transaction.
             return self.tell(who, ErrorCode::None, None);
         }
-        if self.is_apache && matches!(what, What::Init { .. }) {
-            self.now_ms += RESTART_MS_MIN;
-        }
         let event = producer.event(Ticket(who as u64), what);
         let output = self.step(event);
         if let What::End { txn, committed: true } = what {
@@ -304,7 +349,7 @@ impl World {
             first_sequence: -1,
             offset_delta: 0,
             base_offset: leader.log.len() as i64,
-            timestamp: self.now_ms - self.lag_ms,
+            timestamp: self.now_ms + self.rng.pick(&[0, -50, -5000, -500_000, 5000]),
             transactional: true,
         };
         leader.append(Batch::Records(records, write.txn));
@@ -322,6 +367,7 @@ impl World {
         let (topic, partition) = sent.partitions.remove(0);
         let at = PARTITIONS.iter().position(|it| *it == (&*topic, partition)).expect("it exists");
         let leader = &mut self.leaders[at];
+        let mut fingerprint = None;
         let result = if leader.must_settle_first(producer_id, producer_epoch - 1) {
             ErrorCode::NotEnoughReplicas
         } else if leader.table.check_marker(&marker, sent.transaction_version).is_err() {
@@ -335,6 +381,7 @@ impl World {
                     self.truth.entry(*txn).or_default().ended_in.insert(at);
                 }
             }
+            fingerprint = leader.view(at).fingerprint(producer_id);
             leader.append(Batch::Marker(marker));
             ErrorCode::None
         };
@@ -346,6 +393,7 @@ impl World {
             topic,
             partition,
             result,
+            fingerprint,
         }));
         self.carry_out(output);
     }
@@ -359,14 +407,17 @@ impl World {
         }
         for (id, (mut case, asking)) in std::mem::take(cases) {
             let table = &self.leaders[at].table;
-            let (topic, index) = PARTITIONS[at];
+            let partition = at % PARTITIONS.len();
             let next = match asking {
-                Asking::Idle => case.ask(table, topic, index).map(Asking::Sent),
+                Asking::Idle => case.ask(self.leaders[at].view(partition)).map(Asking::Sent),
                 Asking::Sent(question) => {
-                    Some(Asking::Answered(self.answer(question), self.state_losses))
+                    Some(Asking::Answered(self.answer(partition, question), self.state_losses))
                 }
                 Asking::Answered(finding, losses) => {
-                    if let Some(marker) = case.answered(self.now_ms, table, finding, &self.config) {
+                    // A deposed leader's marker is never committed.
+                    if let Some(marker) = case.answered(self.now_ms, table, finding, &self.config)
+                        && at < PARTITIONS.len()
+                    {
                         self.settle(at, &case, marker, finding, losses);
                     }
                     Some(Asking::Idle)
@@ -376,9 +427,11 @@ impl World {
         }
     }
 
-    fn answer(&mut self, question: Question) -> Finding {
+    fn answer(&mut self, at: usize, question: Question) -> Finding {
         let deposed = self.deposed.as_mut().filter(|_| self.rng.chance(1, 3));
-        let mut event = Event::Inquire(LEADER, Inquire { questions: vec![question.clone()] });
+        let questions = vec![question.clone()];
+        let leader_epochs = vec![Some(self.leaders[at].epoch)];
+        let mut event = Event::Inquire(LEADER, Inquire { questions, leader_epochs });
         if self.is_apache {
             let mut listed = deposed.as_deref().unwrap_or(&self.coordinator).iter();
             match listed.find(|(_, it)| it.producer_id == question.producer_id) {
@@ -398,6 +451,8 @@ impl World {
                 return Finding::NoAnswer;
             }
         };
+        let has_lost = self.has_lost_batches || self.state_losses > 0;
+        assert!(output.records.len() <= 1 || has_lost, "{question:?} fences a live producer");
         match self.carry_out(output) {
             Some(Response::Findings(findings)) => findings[0],
             Some(Response::Describe(it)) => Finding::of_description(&question, &it),
@@ -419,7 +474,10 @@ impl World {
         if self.state_losses == 0 {
             assert!(has_lost_marker, "the live {what}");
             assert!(truth.is_committed || !marker.committed, "the aborted {what}");
-            let is_known = truth.is_committed && truth.is_of_version_2 && !self.is_apache;
+            let producer = (marker.producer_id, marker.producer_epoch);
+            let is_identified = truth.is_of_version_2
+                || !truth.has_lost_records && !self.interrupted.contains(&producer);
+            let is_known = truth.is_committed && is_identified && !self.is_apache;
             assert!(marker.committed || !is_known, "the committed {what}");
         }
         truth.is_aborted_by_leader |= !marker.committed && losses == self.state_losses;

@@ -358,6 +358,7 @@ impl World {
             topic: topic.to_owned(),
             partition,
             result,
+            fingerprint: None,
         }));
     }
 

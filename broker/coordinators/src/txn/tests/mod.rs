@@ -214,6 +214,7 @@ impl Fixture {
             topic: topic.to_owned(),
             partition,
             result,
+            fingerprint: None,
         }))
     }
 }
