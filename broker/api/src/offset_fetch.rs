@@ -30,7 +30,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) 
     if topics.map(|topic| topic.partition_indexes.len()).sum::<usize>() > PARTITIONS_MAX {
         return Outcome::too_many_partitions(request.api);
     }
-    let unheard: Vec<_> = groups.iter().map(|group| Asked::of(version, group)).collect();
+    let unheard: Vec<_> = groups.iter().map(|group| Asked::of(version, require_stable, group)).collect();
     let forbidden: Vec<_> = groups.iter_mut().map(|it| take_forbidden(view, version, it)).collect();
     let subrequests = groups.into_iter().map(|group| {
         let id = group.group_id.clone();
@@ -41,10 +41,10 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) 
             // Version 1 has no group-level error code, so each partition gets the error.
             Ok(told) if version == 1 => match told.error_code {
                 ErrorCode::None => told,
-                code => group.refused(code),
+                code => group.refused(version, code),
             },
             Ok(told) => told,
-            Err(code) => group.refused(code),
+            Err(code) => group.refused(version, code),
         });
         let groups = groups.zip(forbidden).map(|(it, forbidden)| merge(view, it, forbidden));
         response(version, groups.collect())
@@ -117,22 +117,28 @@ fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
 /// The parts of a group's request that a refusal repeats.
 struct Asked {
     group_id: String,
-    /// Empty from version 2 on, where the group has an error code of its own.
+    /// Empty if no refusal of this request names its partitions.
     topics: Vec<OffsetFetchRequestTopics>,
 }
 
 impl Asked {
-    fn of(version: i16, group: &OffsetFetchRequestGroup) -> Asked {
-        let topics = match version {
-            1 => group.topics.clone().unwrap_or_default(),
-            _ => Vec::new(),
-        };
-        Asked { group_id: group.group_id.clone(), topics }
+    fn of(version: i16, require_stable: bool, group: &OffsetFetchRequestGroup) -> Asked {
+        let topics = if version == 1 || require_stable { group.topics.clone() } else { None };
+        Asked { group_id: group.group_id.clone(), topics: topics.unwrap_or_default() }
     }
 
     /// The result for a group whose coordinator could not answer.
-    fn refused(self, error_code: ErrorCode) -> OffsetFetchResponseGroup {
-        let topics = self.topics.into_iter().map(|topic| refused_topic(topic, error_code));
+    fn refused(self, version: i16, error_code: ErrorCode) -> OffsetFetchResponseGroup {
+        let partition_code = match error_code {
+            _ if version == 1 => Some(error_code),
+            // librdkafka asks again only for an unstable partition. With the group's error alone,
+            // its consumer would stay stopped until the next rebalance.
+            ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::NotCoordinator => Some(ErrorCode::UnstableOffsetCommit),
+            _ => None,
+        };
+        let topics = self.topics.into_iter().filter_map(|it| Some(refused_topic(it, partition_code?)));
         OffsetFetchResponseGroup { group_id: self.group_id, topics: topics.collect(), error_code }
     }
 }

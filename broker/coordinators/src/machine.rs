@@ -218,6 +218,13 @@ impl Machine {
         }
     }
 
+    /// Whether the event may be answered only after a [`group::Event::ConfirmLeadership`].
+    pub fn needs_confirmed_leadership(&self, event: &Event) -> bool {
+        let Event::Group(group::Event::Fetch(_, fetch)) = event else { return false };
+        let group_id = &fetch.group.group_id;
+        fetch.require_stable && self.groups().is_some_and(|it| it.uses_transactions(group_id))
+    }
+
     /// The approximate memory use, in bytes.
     pub fn bytes(&self) -> usize {
         match &self.state {

@@ -145,6 +145,8 @@ pub struct FetchedOffset {
     pub span: Span,
     /// An index into [`History::commits`]; `None` if nothing is committed.
     pub commit: Option<usize>,
+    /// Whether the coordinator that responded may already have been replaced.
+    pub may_be_stale: bool,
 }
 
 /// A member of a consumer group has owned a partition, from its assignment until it sent a commit

@@ -48,6 +48,11 @@ pub(super) fn is_of_deleted_topic(committed: &Committed, current_id: Option<Uuid
 }
 
 impl Groups {
+    /// Whether the group is known to commit offsets in transactions.
+    pub(crate) fn uses_transactions(&self, group_id: &str) -> bool {
+        self.offsets.uses_transactions(group_id)
+    }
+
     pub(super) fn fetch(
         &self,
         version: i16,

@@ -18,7 +18,7 @@ use crate::memory::{Meter, heap_bytes, name_bytes, tree_entry_bytes};
 
 /// The bytes of a group's entries in a [`ByGroup`] and in the [`Tally`]. The group counts its id.
 const GROUP_BYTES: usize = tree_entry_bytes::<(Arc<str>, ByPartition<Committed>)>()
-    + tree_entry_bytes::<(Arc<str>, usize)>();
+    + tree_entry_bytes::<(Arc<str>, GroupTally)>();
 /// The bytes of the set of producers that have an open offset for one partition.
 const PRODUCERS_BYTES: usize = 112;
 
@@ -71,9 +71,17 @@ pub(crate) struct Offsets {
     tally: Tally,
 }
 
-/// The bytes of memory of each group that has offsets.
+/// An entry for each group that has offsets.
 #[derive(Debug, Default)]
-struct Tally(BTreeMap<Arc<str>, usize>);
+struct Tally(BTreeMap<Arc<str>, GroupTally>);
+
+#[derive(Debug, Default)]
+struct GroupTally {
+    /// The bytes of memory of the group's offsets.
+    bytes: usize,
+    /// Whether a transaction with offsets of the group has ended.
+    had_transaction: bool,
+}
 
 impl Tally {
     /// Counts the difference between two sizes, here and in the meter.
@@ -83,8 +91,8 @@ impl Tally {
         }
         meter.resize(group, before, after);
         let own = self.0.entry(group.clone()).or_default();
-        *own = *own + after - before;
-        if *own == 0 {
+        own.bytes = own.bytes + after - before;
+        if own.bytes == 0 {
             self.0.remove(group);
         }
     }
@@ -213,6 +221,11 @@ impl Offsets {
         self.open.get(group).is_some()
     }
 
+    /// True when a transaction has written offsets of the group, as far as the log still tells.
+    pub fn uses_transactions(&self, group: &str) -> bool {
+        self.is_group_open(group) || self.tally.0.get(group).is_some_and(|it| it.had_transaction)
+    }
+
     /// The partitions of a group that open transactions have offsets for.
     pub fn open_of_group(&self, group: &str) -> Option<&ByPartition<BTreeSet<i64>>> {
         self.open.get(group)
@@ -234,12 +247,12 @@ impl Offsets {
     /// The approximate memory use of all offsets, in bytes.
     #[cfg(test)]
     pub fn bytes(&self) -> usize {
-        self.tally.0.values().sum()
+        self.tally.0.values().map(|it| it.bytes).sum()
     }
 
     /// The approximate memory use of one group's offsets, in bytes.
     pub fn bytes_of(&self, group: &str) -> usize {
-        self.tally.0.get(group).copied().unwrap_or(0)
+        self.tally.0.get(group).map_or(0, |it| it.bytes)
     }
 
     /// Stores an offset. With a `producer_id`, the offset is pending until the transaction ends.
@@ -295,6 +308,9 @@ impl Offsets {
             let before = self.get(&group, &topic, partition).map(|old| old.position);
             if committed && before.is_none_or(|position| position < value.position) {
                 self.commit(&group, &topic, partition, value, None, meter);
+            }
+            if let Some(tally) = self.tally.0.get_mut(&group) {
+                tally.had_transaction = true;
             }
         }
     }

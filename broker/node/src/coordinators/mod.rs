@@ -310,9 +310,10 @@ impl Coordinators {
     }
 
     fn dispatch(&mut self, cx: &mut Context<'_>, log_key: LogKey, ticket: Ticket, event: Event) {
-        if !self.by_log.get(&log_key).is_some_and(Coordinator::is_serving) {
+        let Some(coordinator) = self.by_log.get(&log_key).filter(|it| it.is_serving()) else {
             return self.answer_while_loading(cx, log_key, ticket, event);
-        }
+        };
+        let needs_confirmation = coordinator.machine.needs_confirmed_leadership(&event);
         if !may_append(cx, log_key) {
             return self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
         }
@@ -322,17 +323,14 @@ impl Coordinators {
         let is_replicated = partition.is_some_and(|it| !it.followers().is_empty());
         match event {
             // The records of these would stall the log, and so the heartbeats of all its groups.
-            Event::Group(
-                group::Event::Commit(..)
-                | group::Event::TxnCommit(..)
-                | group::Event::Fetch(_, group::Fetch { require_stable: true, .. }),
-            ) if is_under_min_isr => {
+            Event::Group(group::Event::Commit(..) | group::Event::TxnCommit(..)) if is_under_min_isr => {
+                self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+            }
+            _ if needs_confirmation && is_under_min_isr => {
                 self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
             // A replaced coordinator's offsets would make a consumer repeat committed transactions.
-            Event::Group(group::Event::Fetch(_, group::Fetch { require_stable: true, .. }))
-                if is_replicated =>
-            {
+            _ if needs_confirmation && is_replicated => {
                 let confirmation = Event::Group(group::Event::ConfirmLeadership);
                 self.decide(cx, log_key, |it, at| it.step(confirmation, at));
                 self.decide_for(cx, log_key, Some(ticket), |it, at| it.step(event, at));

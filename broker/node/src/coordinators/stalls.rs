@@ -10,8 +10,9 @@
 //! A new leader cannot be sure of that until its high watermark has passed the records that it had
 //! at its election. Until then it only contributes to lists, which would otherwise hide the groups
 //! and transactions of all other partitions too. As in Kafka, a leader that has not learned of its
-//! successor still answers queries from its own committed state. Stable offsets are the exception:
-//! they need a [replicated write](group::Event::ConfirmLeadership), so a stalled log has none.
+//! successor still answers queries from its own committed state. The stable offsets of a group
+//! with transactions are the exception: they need a
+//! [replicated write](group::Event::ConfirmLeadership), so a stalled log has none.
 
 use ringlog_coordinators::{Answer, Event, QueryKind, Ticket, group};
 use ringlog_metadata::internal_topics::Kind;
@@ -151,7 +152,7 @@ impl Coordinators {
             (Some(QueryKind::Lookup), _) if partition.is_high_watermark_stale() => {
                 Err(ErrorCode::CoordinatorNotAvailable)
             }
-            (_, Event::Group(group::Event::Fetch(_, fetch))) if fetch.require_stable => {
+            _ if coordinator.machine.needs_confirmed_leadership(&event) => {
                 Err(ErrorCode::CoordinatorNotAvailable)
             }
             (Some(_), _) => Ok(coordinator.machine.query(event, clock(cx), topics)),

@@ -78,7 +78,8 @@ pub async fn fetch(client: &mut Client, group: &'static str, version: i16) -> Ou
         if found.error_code.is_none() {
             let span = sent..sim::elapsed();
             let commit = found.committed_offset.try_into().ok();
-            let fetched = FetchedOffset { group, partition, span, commit };
+            let may_be_stale = client.target.may_be_deposed(port, sent);
+            let fetched = FetchedOffset { group, partition, span, commit, may_be_stale };
             client.history().fetched_offsets.push(fetched);
         }
         outcome = outcome.and(Failure::of(found.error_code));

@@ -43,8 +43,10 @@ pub fn check(history: &History) {
         };
         let found = fetched.commit;
         let latest = history.commits.iter().rposition(is_binding);
+        // Only a coordinator that knows of the group's transactions proves that it still leads.
+        let is_transactional = found.is_some_and(|it| history.commits[it].transaction.is_some());
         assert!(
-            found >= latest,
+            found >= latest || fetched.may_be_stale && !is_transactional,
             "committed_offsets: {group} has {found:?} for {partition:?} at {at:?}, not {latest:?}"
         );
     }

@@ -56,40 +56,33 @@ fn error_of(response: &impl Message) -> ErrorCode {
     response.errors().into_iter().find(|it| !it.is_none()).unwrap_or(ErrorCode::None)
 }
 
-async fn commit(story: &Story, group: &str, offset: i64) -> ErrorCode {
-    commit_at(story, 1, group, offset).await
-}
-
-async fn commit_at(story: &Story, broker: i32, group: &str, committed_offset: i64) -> ErrorCode {
+async fn commit(story: &Story, group: &str, committed_offset: i64) -> ErrorCode {
     use offset_commit::*;
     let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
     let topic_id = story.topic_id("orders");
     let topics = vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }];
     let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
-    error_of(&ask::<OffsetCommitResponse>(story, broker, seconds(7), &API, request).await)
+    error_of(&ask::<OffsetCommitResponse>(story, 1, seconds(7), &API, request).await)
 }
 
 async fn fetch_offset(story: &Story, broker: i32, group: &str) -> Result<i64, ErrorCode> {
-    fetch_with(story, broker, seconds(1), requests::offset_fetch(group)).await
+    fetch_with(story, broker, requests::offset_fetch(group)).await
 }
 
-/// The request of a consumer that wants to go on from the offset.
-fn stable_fetch(group: &str) -> offset_fetch::OffsetFetchRequest {
-    offset_fetch::OffsetFetchRequest { require_stable: true, ..requests::offset_fetch(group) }
-}
-
+/// Asks as a consumer does that wants to go on from the offset.
 async fn fetch_stable_offset(story: &Story, broker: i32, group: &str) -> Result<i64, ErrorCode> {
-    fetch_with(story, broker, seconds(1), stable_fetch(group)).await
+    let mut request = requests::offset_fetch(group);
+    request.require_stable = true;
+    fetch_with(story, broker, request).await
 }
 
 async fn fetch_with(
     story: &Story,
     broker: i32,
-    limit: Duration,
     request: offset_fetch::OffsetFetchRequest,
 ) -> Result<i64, ErrorCode> {
     use offset_fetch::*;
-    let response: OffsetFetchResponse = ask(story, broker, limit, &API, request).await;
+    let response: OffsetFetchResponse = ask(story, broker, seconds(1), &API, request).await;
     match error_of(&response) {
         ErrorCode::None => Ok(response.groups[0].topics[0].partitions[0].committed_offset),
         code => Err(code),
@@ -156,8 +149,7 @@ fn groups_below_min_isr_are_served_as_far_as_they_are_committed() {
 
         assert_eq!(groups(&story, 1, seconds(1)).await, [OLD, UNAFFECTED]);
         assert_eq!(fetch_offset(&story, 1, OLD).await, Ok(1));
-        let stable = fetch_stable_offset(&story, 1, OLD).await;
-        assert_eq!(stable, Err(ErrorCode::CoordinatorNotAvailable));
+        assert_eq!(fetch_stable_offset(&story, 1, OLD).await, Ok(1));
         assert_eq!(fetch_stable_offset(&story, 1, UNAFFECTED).await, Ok(1));
         assert_eq!(describe_group(&story, OLD).await, ErrorCode::None);
         assert_eq!(describe_group(&story, NEW).await, ErrorCode::GroupIdNotFound);
@@ -219,26 +211,15 @@ fn a_new_leader_that_cannot_tell_what_is_committed_returns_no_offset() {
 }
 
 #[test]
-fn a_replaced_coordinator_returns_no_stable_offset() {
+fn the_stable_offsets_of_a_group_without_transactions_need_no_write() {
     tell(Setup::DEFAULT, async |story| {
-        story.create_topic("orders", 1, &[1, 2], &[]).await;
-        story.create_assigned(OFFSETS_TOPIC, &[&[1, 2, 3], &[1, 2, 3]], &[]).await;
-        sim::sleep(seconds(2)).await;
+        prepare(&story).await;
         assert_eq!(commit(&story, OLD, 1).await, ErrorCode::None);
-        story.cut_off(story.broker(1), seconds(300));
-        for other in [2, 3] {
-            let ip = |id| story.broker(id).machine.ip();
-            sim::partition(ip(1), ip(other), seconds(300));
-        }
-        story.wait_until("broker 2 leads", || story.leader(OFFSETS_TOPIC) == 2).await;
+        story.kill_unnoticed(2);
+        assert_eq!(fetch_stable_offset(&story, 1, OLD).await, Ok(1));
+        story.wait_for_isr("orders", &[1]).await;
         sim::sleep(seconds(2)).await;
-        assert_eq!(commit_at(&story, 2, OLD, 2).await, ErrorCode::None);
-
-        // The first request waits for the replicas. The second one finds the log stalled.
-        let unavailable = Err(ErrorCode::CoordinatorNotAvailable);
-        assert_eq!(fetch_with(&story, 1, seconds(7), stable_fetch(OLD)).await, unavailable);
-        assert_eq!(fetch_stable_offset(&story, 1, OLD).await, unavailable);
-        assert_eq!(fetch_stable_offset(&story, 2, OLD).await, Ok(2));
+        assert_eq!(fetch_stable_offset(&story, 1, OLD).await, Ok(1));
     });
 }
 

@@ -18,7 +18,7 @@ use ringlog_wire::message::Message;
 use super::files::Files;
 use super::health::{assert_logged, assert_problems, survey, tell_with_log};
 use super::records::ALL;
-use super::{POLL, Setup, Story, seconds, tell_with_own};
+use super::{POLL, Setup, Story, seconds, tell, tell_with_own};
 use crate::clients::requests::{fetch_request, produce_request};
 
 const PAIR: Setup = Setup { brokers: 2, ..Setup::DEFAULT };
@@ -279,5 +279,37 @@ fn a_deposed_leader_fences_no_producer() {
         producer.write(3, sim::wall_ms()).await;
         assert_eq!(producer.end(END_1, true).await, ErrorCode::None);
         producer.assert_committed(&["1", "2", "3"]).await;
+    });
+}
+
+/// The errors with which [`LEADER`] answers a request for the group's stable offset.
+async fn stable_offset_errors(story: &Story) -> Vec<ErrorCode> {
+    use offset_fetch::*;
+    let mut request = OffsetFetchRequest { require_stable: true, ..requests::offset_fetch(ID) };
+    request.groups[0].topics = Some(vec![OffsetFetchRequestTopics {
+        name: "orders".into(),
+        partition_indexes: vec![0],
+        ..Default::default()
+    }]);
+    let response: OffsetFetchResponse = story.call(LEADER, &API, 9, &request).await.unwrap();
+    response.errors().into_iter().filter(|it| !it.is_none()).collect()
+}
+
+#[test]
+fn a_replaced_coordinator_returns_no_stable_offset_of_a_group_with_transactions() {
+    tell(Setup::DEFAULT, async |story| {
+        let mut producer = Producer::with_replicas(&story, &[LEADER, 2, 3]).await;
+        producer.write(1, sim::wall_ms()).await;
+        producer.end(END_2, true).await;
+        depose(&mut producer, &[2, 3], seconds(300)).await;
+        producer.write(2, sim::wall_ms()).await;
+        producer.end(END_2, true).await;
+
+        // The first request waits for the replicas. The second one finds the log stalled.
+        for _ in 0..2 {
+            let retriable = [ErrorCode::UnstableOffsetCommit, ErrorCode::CoordinatorNotAvailable];
+            assert_eq!(stable_offset_errors(&story).await, retriable);
+        }
+        producer.assert_committed(&["1", "2"]).await;
     });
 }

@@ -14,13 +14,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::TopicPartition;
 use ringlog_simulation::{Random, seeds};
 use ringlog_storage::epochs::EpochCache;
 use ringlog_storage::producer::{ProducerBatch, ProducerTable};
 use ringlog_storage::transaction::Marker;
-use ringlog_wire::api::list_transactions::Question;
+use ringlog_metadata::TopicPartition;
 use ringlog_wire::{ErrorCode, Uuid};
+use ringlog_wire::api::list_transactions::Question;
 
 use super::partitions::{PARTITIONS, Write};
 use super::producers::{Producer, What};
