@@ -67,6 +67,44 @@ fn rejected_and_poisonous_records_get_letters_and_a_large_one_is_not_copied() {
 }
 
 #[test]
+fn letters_get_smaller_until_their_topic_takes_them() {
+    let mut random = fastrand::Rng::with_seed(1);
+    let noise = Vec::from_iter((0..4000).map(|_| random.u8(..)));
+    let all = vec![Letter { offset: 2, delivery_count: 1, cause: Cause::Rejected }];
+    let group = GROUP.into();
+    let alone = Letters {
+        group,
+        topic: "jobs".into(),
+        partition: 0,
+        all,
+        now_ms: 0,
+        batch_bytes_max: 9000,
+    };
+    let bytes = alone.batch(&batch(&[b"", b"", &noise])).0.len();
+    // The second topic would take the letter as it is, but its codec makes the letter larger.
+    for settings in [
+        "internal.segment.bytes=4096".to_string(),
+        format!("max.message.bytes={bytes} compression.type=snappy"),
+    ] {
+        let (broker, mut client, topic) = start(1, &[TOPIC, COPIES]);
+        let cli = Cli::of(&broker);
+        cli.out(CREATE);
+        cli.out(&format!("settings set --topic dlq.jobs {settings}"));
+        client.append(
+            &topic,
+            0,
+            batch_at(now_ms(), &[&[b'a'; 3000], &[b'b'; 3000], &noise, b"last"]),
+        );
+        let mut ann = Worker::new(&broker, "ann", &topic, 1);
+        assert_eq!(ann.take(4), delivery(1, 0..4));
+        assert_eq!(ann.acknowledge(&[(0..4, &[ACK_REJECT])]), ErrorCode::None);
+        let letters = letters(&cli, 4);
+        let starts = Vec::from_iter(letters.iter().map(|letter| &letter[..4]));
+        assert_eq!(starts, ["aaaa", "bbbb", "null", "last"], "{settings}");
+    }
+}
+
+#[test]
 fn compressed_records_are_copied_as_far_as_the_batch_has_room() {
     let letter = |offset| Letter { offset, delivery_count: 1, cause: Cause::Rejected };
     let originals = compressed(&batch(&[b"a", b"b", b"c"]), Compression::Zstd, 3);

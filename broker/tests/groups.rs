@@ -334,6 +334,17 @@ fn a_flood_of_groups_is_named_and_stops_nobody_else() {
 }
 
 #[test]
+fn a_commit_that_exceeds_a_segment_does_not_unload_its_coordinator() {
+    let set = vec!["message.max.bytes=2000000", "offsets.topic.segment.bytes=1048576"];
+    let broker = Broker::start_with(Options { set, ..options(1) });
+    broker.client().create("wide", 300);
+    let request = requests::offset_commit("g", "wide", 0..300, 1, &"x".repeat(4000));
+    let told: OffsetCommitResponse =
+        coordinator(&broker, "g").call(&offset_commit::API, 7, &request);
+    assert_eq!(told.topics[0].partitions[299].error_code, ErrorCode::UnknownServerError);
+}
+
+#[test]
 fn large_commits_follow_the_message_limit_and_are_not_refused_for_each_other() {
     let set = vec!["message.max.bytes=2000000"];
     let broker = Broker::start_with(Options { set, ..options(1) });

@@ -327,10 +327,10 @@ impl Groups {
         bytes == 0 || self.meter.admit(id, self.claim(id), bytes)
     }
 
-    /// Follows the `max.message.bytes` of the offsets topic, which operators raise for large
-    /// groups. A value below the default has no effect.
+    /// Follows the largest batch that the offsets topic takes, which operators raise for large
+    /// groups. A value below the smallest `segment.bytes`, 1 MiB, has no effect.
     pub fn limit_batches(&mut self, bytes_max: usize) {
-        self.config.batch_bytes_max = bytes_max.max(config::BATCH_BYTES_DEFAULT);
+        self.config.batch_bytes_max = bytes_max.max(1 << 20);
         self.config.consumer.batch_bytes_max = self.config.batch_bytes_max;
     }
 

@@ -8,6 +8,10 @@ use ringlog_wire::batch::{
     Batch, BatchBuilder, BatchOptions, Codecs, Compression, INFLATED_BYTES_MAX, Record,
 };
 
+/// The most bytes in a batch of several letters, however large the topic's batches may be. This is
+/// the smallest `segment.bytes`.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
 /// Why a record is not delivered again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
@@ -100,7 +104,8 @@ impl Letters {
             .map(|record| (record.key, record.value))
             .filter(|copy| size_with(&empty, *copy) <= self.batch_bytes_max)
             .unwrap_or_default();
-        let has_room = batch.count() == 0 || size_with(batch, (key, value)) <= self.batch_bytes_max;
+        let bytes_max = self.batch_bytes_max.min(BATCH_BYTES_MAX);
+        let has_room = batch.count() == 0 || size_with(batch, (key, value)) <= bytes_max;
         if has_room {
             batch.push(self.now_ms, key, value, &headers);
         }

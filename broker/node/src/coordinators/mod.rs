@@ -405,7 +405,12 @@ impl Coordinators {
         };
         let is_of_transactions = coordinator.machine.kind() == Kind::Transactions;
         self.memory.set_limit(cx.account.limit(Use::Coordinators));
-        let batch_bytes = cx.logs.get(log_key).map_or(0, |it| it.partition.rules.message_bytes_max);
+        let batch_bytes = cx.logs.get(log_key).map_or(0, |it| {
+            it.partition
+                .rules
+                .message_bytes_max
+                .min(it.partition.log.config().segment_bytes as usize)
+        });
         coordinator.machine.limit_batches(batch_bytes.min(BATCH_BYTES_MAX / 2));
         let sources = cx.world.config_sources();
         let kind = coordinator.machine.kind();

@@ -2,8 +2,11 @@
 //! records if the group wants copies, to build a batch on a helper thread, and to produce it.
 //!
 //! Invariants: a share partition has at most one batch under way. A record is archived only when
-//! its letter is acknowledged, or when its group no longer has a dead-letter topic. After any
+//! its letter is acknowledged, or when its group no longer has a dead-letter topic. After a
 //! failure the letters wait for the next tick.
+//!
+//! Only the topic's leader knows whether a batch fits, because that depends on its own settings and
+//! on compression. A batch that is too large is halved at once, and a single letter loses its copy.
 
 use std::collections::BTreeMap;
 
@@ -82,11 +85,15 @@ impl Post {
         hosted: &mut Hosted,
         fetches: &mut Fetches,
     ) -> Result<Mail, MailError> {
-        let due = hosted.letters(cx, LETTERS_MAX);
+        let letters_max = match hosted.oversized_letters.len() {
+            0 => LETTERS_MAX,
+            count => count.div_ceil(2),
+        };
+        let due = hosted.letters(cx, letters_max);
         let Some(mut all) = due.filter(|all| !all.is_empty()) else { return Ok(Mail::Idle) };
         let group = hosted.name.group.to_string();
         let partition = hosted.name.partition;
-        let mailbox = match dead_letters::route(cx.world.config_sources(), &group, partition) {
+        let mut mailbox = match dead_letters::route(cx.world.config_sources(), &group, partition) {
             Route::To(mailbox) => mailbox,
             Route::Blocked(why) => return Err(MailError::Blocked(why)),
             Route::Create(topic) => return Err(self.create(cx, topic)),
@@ -95,6 +102,9 @@ impl Post {
                 return Ok(Mail::Idle);
             }
         };
+        if hosted.oversized_letters == [all[0].offset] {
+            mailbox.wants_copies = false;
+        }
         let originals = if mailbox.wants_copies {
             originals(cx, hosted, fetches, &mut all)?
         } else {
@@ -176,6 +186,12 @@ impl Post {
         let Some(Parcel { mailbox, offsets }) = self.parcels.remove(&key) else { return };
         let result = match error {
             ErrorCode::None => Ok(offsets),
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge
+                if offsets.len() > 1 || mailbox.wants_copies =>
+            {
+                partitions.shrink_letters(cx, key, offsets);
+                return cx.emit(ShareEvent::DeadLettersDue);
+            }
             _ => Err(MailError::Write {
                 topic: mailbox.name.to_string(),
                 index: mailbox.topic_partition.index,

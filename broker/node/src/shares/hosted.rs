@@ -161,6 +161,8 @@ pub struct Hosted {
     pub mail: Mail,
     /// Why its dead letters have last failed, and at how many ticks in a row.
     pub mail_trouble: Option<(String, u32)>,
+    /// The offsets of the letters in the last batch, if the dead-letter topic found that too large.
+    pub oversized_letters: Vec<i64>,
     /// Its memory counts for the client whose fetch has loaded it.
     pub memory: Holding,
 }

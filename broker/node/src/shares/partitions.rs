@@ -137,6 +137,7 @@ impl SharePartitions {
             visited_ms: cx.core.steady_ms(),
             mail: Mail::Idle,
             mail_trouble: None,
+            oversized_letters: Vec::new(),
             memory,
         };
         hosted.load(cx);
@@ -193,6 +194,19 @@ impl SharePartitions {
         self.all.get_mut(key)
     }
 
+    /// The batch of letters for these offsets was too large, so a smaller one is tried at once.
+    pub fn shrink_letters(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: SharePartitionKey,
+        offsets: Vec<i64>,
+    ) {
+        let Some(hosted) = self.all.get_mut(key) else { return };
+        hosted.oversized_letters = offsets;
+        hosted.mail = Mail::Idle;
+        self.settle(cx, key);
+    }
+
     /// The dead letters for these offsets are written, or their write has failed for this reason.
     pub fn letters_written(
         &mut self,
@@ -202,6 +216,7 @@ impl SharePartitions {
     ) {
         self.tally.dead_lettered += result.as_ref().map_or(0, Vec::len) as u64;
         let Some(hosted) = self.all.get_mut(key) else { return };
+        hosted.oversized_letters = Vec::new();
         match result {
             Ok(offsets) => {
                 hosted.call(cx, |machine, _| machine.letters_done(&offsets));
