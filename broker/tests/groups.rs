@@ -287,9 +287,9 @@ fn commit_much(client: &mut Client, offset: i64) {
     assert!(codes.iter().all(|code| code.is_none()), "{codes:?}");
 }
 
-/// All 50 coordinators share one memory limit, which only the flood's new groups get to feel.
+/// All 50 coordinators share one memory limit, which is the same for all names.
 #[test]
-fn a_flood_of_groups_is_named_and_stops_nobody_else() {
+fn leftover_groups_keep_a_new_one_out_only_at_the_limit_and_then_health_fails() {
     const LIMIT_BYTES: usize = 32 << 20;
     let flags = format!("--shards 1 --memory 64M --set {AT_ONCE}").leak();
     let mut process = Launch { flags, ..Launch::default() }.start();
@@ -305,28 +305,32 @@ fn a_flood_of_groups_is_named_and_stops_nobody_else() {
         client
     };
     let mut client = loaded(process.client());
-    let mut taken = 0;
-    for number in 0..LIMIT_BYTES / (200 * 4000) + 2 {
-        let codes = try_to_commit_much(&mut client, &format!("flood-{number}"), 1);
-        let refused = [ErrorCode::None, ErrorCode::CoordinatorNotAvailable];
-        assert!(codes.iter().all(|code| refused.contains(code)), "{codes:?}");
-        taken += codes.iter().filter(|code| code.is_none()).count() * 4000;
-    }
-    assert!((LIMIT_BYTES / 5 * 4..LIMIT_BYTES).contains(&taken), "{taken} bytes of notes");
-    eventually("the log's warning", || process.lines_with("groups named flood-*. From").pop());
-    for (old, new) in [("flood-0", "orders"), ("flood-1", "billing")] {
-        assert!(try_to_commit_much(&mut client, old, 2).iter().all(|code| code.is_none()));
-        for group in [old, new] {
-            let joined = join_new(&mut client, group);
-            assert_eq!(sync(&mut client, group, &joined).error_code, ErrorCode::None);
-            assert_eq!(commit(&mut client, group, Some(&joined), 1), ErrorCode::None);
-        }
-        assert_eq!(commit(&mut client, "flood-99", None, 1), ErrorCode::CoordinatorNotAvailable);
-        eventually("a warning that leaves the broker healthy", || {
+    let leftover = |number: usize| format!("prod-eu1-cache-{number}");
+    let fits = |client: &mut Client, group: &str| {
+        try_to_commit_much(client, group, 1).iter().all(|code| code.is_none())
+    };
+    // These take about 95 % of the limit.
+    assert!((0..38).all(|number| fits(&mut client, &leftover(number))));
+    assert_eq!(commit(&mut client, "prod-eu1-search", None, 1), ErrorCode::None);
+    eventually("the log's warning", || process.lines_with("groups named prod-*. At").pop());
+    eventually("a warning that leaves the broker healthy", || {
+        let (status, health) = process.get("/health");
+        (status == 200 && health.contains("groups named prod-*. At")).then_some(())
+    });
+    assert!(!(38..LIMIT_BYTES / (200 * 4000)).all(|number| fits(&mut client, &leftover(number))));
+    assert!(fits(&mut client, "prod-eu1-search"), "an existing group grows into the reserve");
+    for round in 0..2 {
+        let old = &leftover(round);
+        let joined = join_new(&mut client, old);
+        assert_eq!(sync(&mut client, old, &joined).error_code, ErrorCode::None);
+        assert_eq!(commit(&mut client, old, Some(&joined), 1), ErrorCode::None);
+        eventually("a failing health check", || {
+            assert_eq!(commit(&mut client, "orders", None, 1), ErrorCode::CoordinatorNotAvailable);
             let (status, health) = process.get("/health");
-            (status == 200 && health.contains("groups named flood-*. From")).then_some(())
+            (status == 503 && health.contains("memory for the group orders")).then_some(())
         });
-        if new == "orders" {
+        eventually("the log's line", || process.lines_with("lacks coordinator memory").pop());
+        if round == 0 {
             process.restart(Signal::TERM);
             client = loaded(process.client());
         }

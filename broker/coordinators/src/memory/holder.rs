@@ -1,4 +1,4 @@
-//! Guesses from a name which application it belongs to.
+//! Guesses from a name which application it belongs to. The guess is only for the operator.
 
 use std::fmt;
 

@@ -1,9 +1,10 @@
-//! Counts the state of a shard's coordinators by its holders, and decides who may add more.
+//! Counts the state of a shard's coordinators, and decides whether it may grow.
 //!
-//! The logs do not say which client wrote a record. So a *holder* is what a load can find again: a
-//! kind of state and a family of names, such as the transactional ids `flink-job-*`.
+//! To tell the operator what fills the memory, the state is also counted by *holder*: a kind of
+//! state and a family of names, such as the transactional ids `flink-job-*`.
 //!
-//! Invariant: counting never fails. Only [`Meter::admit`] refuses, and a load does not call it.
+//! Invariants: a name never decides what is admitted. Counting never fails. Only [`Meter::admit`]
+//! refuses, and a load does not call it.
 
 mod holder;
 mod policy;
@@ -47,10 +48,10 @@ where
     }
 }
 
-/// The most bytes that one holder can reach under `limit`, with its part of the reserve.
+/// The most bytes that the state can reach under `limit`, with the reserve.
 #[cfg(test)]
 pub(crate) fn with_reserve(limit: usize) -> usize {
-    limit + limit / 10
+    limit + policy::reserve(limit)
 }
 
 /// How much state a holder has.
@@ -72,35 +73,29 @@ impl Held {
 /// Growth that was not admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Whose state would have grown.
-    pub holder: Holder,
+    /// The kind of state that would have grown.
+    pub kind: Kind,
+    /// Its group id or transactional id.
+    pub name: String,
     /// Why it may not.
     pub reason: Reason,
 }
 
 #[derive(Debug, Default)]
 struct Ledger {
-    /// All state is counted once for each [`Grain`].
-    policies: [Policy; 2],
+    policy: Policy,
     refusal: Option<Refusal>,
+    /// All state is counted once for each [`Grain`].
+    held: BTreeMap<Slot, Held>,
     /// For each slot in use, the holder that has last added a name to it.
     holders: BTreeMap<Slot, Holder>,
 }
 
 impl Ledger {
-    /// The grain that shows who holds most. Fine families do, unless they are mere fragments.
-    fn grain(&self) -> Grain {
-        let largest = |policy: &Policy| policy.largest().map_or(0, |(_, held)| held.bytes);
-        let [fine, coarse] = self.policies.each_ref().map(largest);
-        if fine >= coarse / 10 { Grain::Fine } else { Grain::Coarse }
-    }
-
-    fn admit(&self, kind: Kind, name: &str, claim: Claim, bytes: usize) -> Result<(), Refusal> {
-        let is_short = self.policies[0].beyond_line(bytes) > 0;
-        let grain = if is_short { self.grain() } else { Grain::Fine };
-        let verdict =
-            self.policies[grain as usize].admit(Slot::of(kind, name, grain), claim, bytes);
-        verdict.map_err(|reason| Refusal { holder: Holder::of(kind, name, grain), reason })
+    fn largest(&self, grain: Grain) -> Option<(Holder, Held)> {
+        let all = self.held.iter().filter(|(slot, held)| slot.grain == grain && held.bytes > 0);
+        let (slot, held) = all.max_by_key(|(_, held)| held.bytes)?;
+        Some((self.holders.get(slot)?.clone(), *held))
     }
 }
 
@@ -112,16 +107,15 @@ pub struct Memory(Rc<RefCell<Ledger>>);
 impl Memory {
     /// Sets the limit in bytes. State that exceeds it is kept.
     pub fn set_limit(&self, bytes: usize) {
-        for policy in &mut self.0.borrow_mut().policies {
-            policy.set_limit(bytes);
-        }
+        self.0.borrow_mut().policy.set_limit(bytes);
     }
 
-    /// Who holds most, and how much.
+    /// Who holds most, and how much. That is a fine family, unless those are mere fragments.
     pub fn largest(&self) -> Option<(Holder, Held)> {
         let ledger = self.0.borrow();
-        let (slot, held) = ledger.policies[ledger.grain() as usize].largest()?;
-        Some((ledger.holders.get(&slot)?.clone(), held))
+        let (coarse, whole) = ledger.largest(Grain::Coarse)?;
+        let fine = ledger.largest(Grain::Fine).filter(|(_, part)| part.bytes >= whole.bytes / 10);
+        fine.or(Some((coarse, whole)))
     }
 
     /// The last refusal since the previous call.
@@ -155,16 +149,16 @@ impl Meter {
         self.bytes
     }
 
-    /// Whether the state with this name may grow by `bytes`.
-    pub fn has_room(&self, name: &str, claim: Claim, bytes: usize) -> bool {
-        self.memory.0.borrow().admit(self.kind, name, claim, bytes).is_ok()
+    /// Whether the state may grow by `bytes`.
+    pub fn has_room(&self, claim: Claim, bytes: usize) -> bool {
+        self.memory.0.borrow().policy.admit(claim, bytes).is_ok()
     }
 
     /// Like [`Meter::has_room`], and keeps a refusal for [`Memory::take_refusal`].
     pub fn admit(&self, name: &str, claim: Claim, bytes: usize) -> bool {
         let ledger = &mut *self.memory.0.borrow_mut();
-        let Err(refusal) = ledger.admit(self.kind, name, claim, bytes) else { return true };
-        ledger.refusal = Some(refusal);
+        let Err(reason) = ledger.policy.admit(claim, bytes) else { return true };
+        ledger.refusal = Some(Refusal { kind: self.kind, name: name.into(), reason });
         false
     }
 
@@ -190,22 +184,20 @@ impl Meter {
 
     fn replace(&mut self, name: &str, before: Held, after: Held) {
         self.bytes = self.bytes + after.bytes - before.bytes;
+        let ledger = &mut *self.memory.0.borrow_mut();
+        ledger.policy.count(before.bytes, after.bytes, self.is_loading);
         for slot in Grain::ALL.map(|grain| Slot::of(self.kind, name, grain)) {
             self.held.entry(slot).or_default().replace(before, after);
-            let policy = &mut self.memory.0.borrow_mut().policies[slot.grain as usize];
-            policy.count(slot, before, after);
-            if !self.is_loading {
-                policy.draw(slot, before.bytes, after.bytes);
-            }
+            ledger.held.entry(slot).or_default().replace(before, after);
         }
     }
 
     /// Gives everything back.
     pub fn clear(&mut self) {
-        self.bytes = 0;
+        let ledger = &mut *self.memory.0.borrow_mut();
+        ledger.policy.count(std::mem::take(&mut self.bytes), 0, self.is_loading);
         for (slot, held) in std::mem::take(&mut self.held) {
-            let policy = &mut self.memory.0.borrow_mut().policies[slot.grain as usize];
-            policy.count(slot, held, Held::default());
+            ledger.held.entry(slot).or_default().replace(held, Held::default());
         }
     }
 }

@@ -41,16 +41,16 @@ fn a_family_ends_where_names_begin_to_vary() {
 }
 
 #[test]
-fn a_flood_stops_neither_its_own_state_nor_new_state_of_others() {
-    for bytes in [0, LIMIT + LIMIT / 2] {
-        let mut meter = loaded(bytes);
-        let free = 900_000usize.saturating_sub(bytes);
-        assert_eq!(fill(&mut meter, "flood-1", Claim::New), (free, Reason::LargestHolder));
-        assert_eq!(fill(&mut meter, "flood-1", KNOWN), (200_000, Reason::OwnReserveUsedUp));
-        assert_eq!(fill(&mut meter, "orders", Claim::New), (25_000, Reason::ReserveUsedUp));
-        assert!(meter.admit("orders", KNOWN, 20_000) && meter.admit("billing", Claim::New, 5_000));
-        meter.resize("flood-1", 30_000, 0);
-        assert!(meter.admit("flood-1", KNOWN, 10_000), "what is freed can be drawn again");
+fn every_name_gets_the_limit_and_existing_state_also_gets_the_reserve() {
+    for bytes in [0, LIMIT / 100 * 95, LIMIT + LIMIT / 2] {
+        for name in ["flood-1", "flood-eu1-search", "orders"] {
+            let mut meter = loaded(bytes);
+            let free = LIMIT.saturating_sub(bytes);
+            assert_eq!(fill(&mut meter, name, Claim::New), (free, Reason::Full));
+            assert_eq!(fill(&mut meter, name, KNOWN), (300_000, Reason::ReserveUsedUp));
+            meter.resize(name, 30_000, 0);
+            assert!(meter.admit(name, KNOWN, 30_000), "what is freed can be drawn again");
+        }
     }
 }
 
@@ -59,27 +59,9 @@ fn a_flood_that_varies_the_middle_of_its_names_is_one_holder() {
     let mut meter = loaded(0);
     let letters = || 'a'..='z';
     for name in letters().flat_map(|a| letters().map(move |b| format!("test-{a}{b}-group"))) {
-        if meter.admit(&name, Claim::New, 2000) {
-            meter.insert(&name, 2000);
-        }
+        meter.insert(&name, 2000);
     }
-    let refusal = meter.memory.take_refusal().expect("a refusal");
-    assert_eq!((&*refusal.holder.family, refusal.reason), ("test-", Reason::LargestHolder));
-    assert_eq!(meter.memory.largest().expect("a holder").0, refusal.holder);
-    assert!(meter.admit("orders", Claim::New, 20_000));
-}
-
-#[test]
-fn any_number_of_families_is_bounded() {
-    let mut meter = loaded(0);
-    let letters = || 'g'..='z';
-    for (claim, bytes_max) in [(Claim::New, LIMIT), (KNOWN, LIMIT / 10 * 13)] {
-        assert!(meter.admit("orders", KNOWN, 20_000));
-        for name in letters().flat_map(|a| letters().map(move |b| format!("{a}{b}"))) {
-            fill(&mut meter, &name, claim);
-        }
-        assert!(meter.bytes() <= bytes_max);
-    }
+    assert_eq!(meter.memory.largest().expect("a holder").0.family, "test-");
 }
 
 #[test]

@@ -32,8 +32,8 @@ impl Coordinators {
         };
         Some(format!(
             "The coordinators of shard {} use {percent} % of their {} MiB of memory. The largest \
-             part, {} MiB, belongs to {} {largest}. From 90 % on, new ones are refused. {remedy}, \
-             or raise --memory.",
+             part, {} MiB, belongs to {} {largest}. At 100 %, all new groups and ids are \
+             refused. {remedy}, or raise --memory.",
             cx.world.shard,
             cx.account.limit(Use::Coordinators) >> 20,
             held.bytes.div_ceil(1 << 20),
@@ -53,13 +53,16 @@ impl Coordinators {
 
     /// Reports the refusal of the last step, if it had one.
     pub(super) fn report_refusal(&self, cx: &mut Context<'_>) {
-        let Some(Refusal { holder, reason }) = self.memory.take_refusal() else { return };
+        let Some(Refusal { kind, name, reason }) = self.memory.take_refusal() else { return };
         let fault = match reason {
-            Reason::GroupTooLarge | Reason::LargestHolder | Reason::OwnReserveUsedUp => {
-                Fault::Client
-            }
-            Reason::ReserveUsedUp => Fault::Broker,
+            Reason::GroupTooLarge => Fault::Client,
+            Reason::Full | Reason::ReserveUsedUp => Fault::Broker,
         };
-        cx.refused(Lack::CoordinatorMemory, fault, &format_args!("{holder} ({reason})"));
+        let what = match kind {
+            Kind::Groups => "the group",
+            Kind::Transactions => "the transactional id",
+            Kind::Shares => "a share partition of the group",
+        };
+        cx.refused(Lack::CoordinatorMemory, fault, &format_args!("{what} {name} ({reason})"));
     }
 }

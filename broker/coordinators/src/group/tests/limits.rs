@@ -47,11 +47,9 @@ fn a_million_group_ids_do_not_fit_and_the_others_go_on() {
     assert_eq!((told.error_code, told.generation_id), (ErrorCode::None, 2));
     let part = bench.sync(&told, &[(&told.member_id, "part")]);
     assert_eq!(bench.synced(part).assignment, b"part");
-    // An old group of the flood can be joined, and another application gets a new group.
-    for id in ["group 2", "orders"] {
-        let join = asks("").with(|request| request.group_id = id.into());
-        assert_eq!(bench.join_error(join), ErrorCode::MemberIdRequired);
-    }
+    // An old group of the flood can be joined.
+    let join = asks("").with(|request| request.group_id = "group 2".into());
+    assert_eq!(bench.join_error(join), ErrorCode::MemberIdRequired);
     // Unused groups expire, which frees memory again.
     let retention_ms = bench.groups.config.offsets_retention_ms;
     bench.pass(retention_ms + 2 * bench.groups.config.offsets_retention_check_ms);
@@ -80,7 +78,7 @@ fn members_do_not_grow_without_end() {
         asks(&members[0].member_id).with(|request| request.protocols[0].metadata = vec![0; bytes])
     };
     assert_eq!(bench.join_error(large(2 << 20)), ErrorCode::CoordinatorNotAvailable);
-    let fits = bench.join(large(1_145_300));
+    let fits = bench.join(large(1_355_000));
     assert!(bench.waits(fits));
     assert_eq!(bench.join_error(asks("")), ErrorCode::CoordinatorNotAvailable);
     let other = bench.join(asks(&members[1].member_id));
@@ -97,7 +95,7 @@ fn members_do_not_grow_without_end() {
 
 #[test]
 fn the_metadata_of_known_offsets_does_not_grow_without_end() {
-    let mut bench = Bench::limited(20_000);
+    let mut bench = Bench::limited(17_000);
     let mut commit = |group: usize, bytes: usize| {
         let mut request = commits("a", &[(0, 7)]);
         request.group_id = group.to_string();

@@ -291,7 +291,7 @@ impl ShareStates {
         let claim = Claim::Existing(size);
         // Each batch has two ends, and a merged batch begins at one of those.
         let most = 2 * (held + new);
-        if most <= BATCHES_MAX && self.meter.has_room(&key.group, claim, growth(most)) {
+        if most <= BATCHES_MAX && self.meter.has_room(claim, growth(most)) {
             return Ok(());
         }
         let mut trial = stored.clone();

@@ -263,11 +263,11 @@ fn without_memory_a_share_partition_still_makes_progress() {
     let mut bench = Bench::new(500);
     bench.code(&key(0), init(1, 0));
     bench.machine.meter.memory.set_limit(100_000);
-    bench.machine.meter.resize(&key(0).group, 0, 90_000 - weight(&key(0), 0));
+    bench.machine.meter.resize(&key(0).group, 0, 100_000 - weight(&key(0), 0));
     assert_eq!(bench.code(&key(1), init(1, 0)), CoordinatorNotAvailable);
     assert_eq!(bench.code(&key(0), write(1, 0, 0, &scattered(0, 100))), OK);
     assert_eq!(bench.code(&key(0), init(1, 0)), OK);
-    bench.machine.meter.resize(&key(0).group, 90_000 - weight(&key(0), 0), 0);
+    bench.machine.meter.resize(&key(0).group, 100_000 - weight(&key(0), 0), 0);
     bench.machine.meter.memory.set_limit(0);
     assert_eq!(bench.code(&key(0), write(1, 0, 0, &scattered(0, BATCHES_RESERVED))), OK);
     assert_eq!(bench.code(&key(0), write(1, 0, 0, &scattered(900, 1))), CoordinatorNotAvailable);

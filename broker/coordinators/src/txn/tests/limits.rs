@@ -10,7 +10,7 @@ use super::*;
 fn a_coordinator_that_is_full_takes_no_new_id() {
     let full = "InitProducerId COORDINATOR_NOT_AVAILABLE -1/-1";
     let mut fixture = Fixture::new();
-    fixture.machine.meter.memory.set_limit(200);
+    fixture.machine.meter.memory.set_limit(180);
     fixture.know("other", at(State::Empty));
     assert_eq!(fixture.init(5, None), full);
     assert_eq!(fixture.ids.len(), 20, "no producer id was spent");
@@ -35,7 +35,7 @@ fn a_coordinator_that_is_full_takes_no_new_id() {
 fn the_bytes_of_the_state_are_bounded() {
     let mut fixture = Fixture::of(at(State::Empty));
     fixture.machine.meter.memory.set_limit(100_000);
-    let told = fixture.add(3, producer(PID, 5), &[(&"x".repeat(120_000), 0)]);
+    let told = fixture.add(3, producer(PID, 5), &[(&"x".repeat(140_000), 0)]);
     assert!(told.ends_with("-0:COORDINATOR_NOT_AVAILABLE"), "{told}");
     let mut is_served = |id: String| {
         let request = InitProducerIdRequest {
@@ -49,8 +49,8 @@ fn the_bytes_of_the_state_are_bounded() {
         !records.is_empty()
     };
     let served = (0..1000).filter(|id| is_served(format!("t{id:049}"))).count();
-    assert!((600..620).contains(&served), "{served} ids of 50 bytes fill 90 % of the limit");
-    assert!(is_served(format!("t{:049}", 0)) && is_served("other-1".into()));
+    assert!((670..690).contains(&served), "{served} ids of 50 bytes fill the limit");
+    assert!(is_served(format!("t{:049}", 0)) && !is_served("other-1".into()));
     assert!(
         fixture.add(3, producer(PID, 5), &[("c", 0)]).ends_with("c-0:NONE"),
         "a known id goes on"
