@@ -99,7 +99,7 @@ pub struct Claimant {
     /// Who the client is.
     pub subject: Subject,
     is_follower: bool,
-    /// Whether the client says that it is a Ringlog broker which repairs a log. Such a broker
+    /// Whether the client names the cluster, as a broker does that repairs a log. Such a broker
     /// fetches as a consumer, so that followers answer too.
     is_repair: bool,
 }
@@ -109,8 +109,7 @@ impl Claimant {
     #[inline]
     pub fn of(world: &World, request: &Request<'_>, view: &RequestView<'_>) -> Option<Claimant> {
         let subject = world.policy().guard(request).subject()?;
-        let is_repair = |id: &str| id.starts_with("ringlog-") && id.ends_with("-repair");
-        let is_repair = request.client_id.is_some_and(is_repair);
+        let is_repair = view.cluster_id() == Some(&*world.image.cluster_id);
         Some(Claimant { subject, is_follower: view.replica_id() >= 0, is_repair })
     }
 

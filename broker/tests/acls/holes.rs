@@ -104,21 +104,24 @@ fn a_waiting_fetch_ends_when_its_right_is_revoked() {
 
 #[test]
 fn only_cluster_action_lets_a_client_fetch_as_a_follower_or_for_a_repair() {
+    use api::metadata::{self, MetadataRequest, MetadataResponse};
     let broker = start();
     let topic = broker.client().create("t", 1);
-    let errors = |client_id, replica_id| {
-        let request = FetchRequest { replica_id, ..fetch_request(&topic, &[(0, 0)]) };
+    let MetadataResponse { cluster_id: cluster, .. } =
+        broker.client().call(&metadata::API, 9, &MetadataRequest::default());
+    let errors = |cluster_id, replica_id| {
+        let request = FetchRequest { cluster_id, replica_id, ..fetch_request(&topic, &[(0, 0)]) };
         let mut client = guest(&broker);
-        let id = client.send_as(client_id, &fetch::API, 13, &request);
+        let id = client.send_as("ringlog-2-repair", &fetch::API, 13, &request);
         client.receive::<FetchResponse>(&fetch::API, 13, id).errors()
     };
-    assert_eq!(errors("ringlog-2-repair", -1), [TopicAuthorizationFailed]);
+    assert_eq!(errors(cluster.clone(), -1), [TopicAuthorizationFailed]);
     grant(&broker, &[(Read, Resource::topic("t"))]);
-    assert_eq!(errors("test", 2), [TopicAuthorizationFailed]);
+    assert_eq!(errors(None, 2), [TopicAuthorizationFailed]);
     revoke(&broker);
     grant(&broker, &[(ClusterAction, Resource::CLUSTER)]);
-    assert_eq!(errors("ringlog-2-repair", -1), []);
-    assert_eq!(errors("test", -1), [TopicAuthorizationFailed]);
+    assert_eq!(errors(cluster, -1), []);
+    assert_eq!(errors(None, -1), [TopicAuthorizationFailed], "the client id does not count");
 }
 
 #[test]
