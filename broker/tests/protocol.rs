@@ -27,6 +27,8 @@ use ringlog_wire::api::{
     metadata, produce,
 };
 use ringlog_wire::batch::Compression;
+use ringlog_wire::client::encode_request;
+use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid};
 use std::io::Write;
 
@@ -298,6 +300,21 @@ fn ask_metadata(
     client.call(&metadata::API, version, &requests::metadata(names, create))
 }
 
+/// Has a topic created, and returns the first response that lists it.
+fn auto_create(client: &mut Client, version: i16, name: &str) -> MetadataResponse {
+    // librdkafka can send two requests together, and show the second response.
+    let request = requests::metadata(&[name], true);
+    let frame = encode_request(&metadata::API, version, 7, None, |out| request.write(version, out));
+    client.stream.write_all(&frame.repeat(2)).unwrap();
+    for _ in 0..2 {
+        let response: MetadataResponse = client.receive(&metadata::API, version, 7);
+        assert_eq!(response.topics[0].error_code, ErrorCode::UnknownTopicOrPartition);
+    }
+    eventually("the topic", || {
+        Some(ask_metadata(client, version, &[name], false)).filter(|it| it.errors().is_empty())
+    })
+}
+
 #[test]
 fn metadata_in_every_version_creates_topics() {
     let broker =
@@ -307,7 +324,7 @@ fn metadata_in_every_version_creates_topics() {
         let name = format!("auto-{version}");
         let declined = ask_metadata(&mut client, version.max(4), &[&name], false);
         assert_eq!(declined.topics[0].error_code, ErrorCode::UnknownTopicOrPartition);
-        let response = ask_metadata(&mut client, version, &[&name], true);
+        let response = auto_create(&mut client, version, &name);
         let topic = &response.topics[0];
         assert_eq!(topic.error_code, ErrorCode::None, "v{version}");
         assert_eq!((topic.name.as_deref(), topic.partitions.len()), (Some(name.as_str()), 3));
@@ -338,7 +355,7 @@ fn metadata_creates_the_coordinators_topics_as_they_are_needed() {
     let broker = Broker::start();
     let mut client = broker.client();
     for name in ["__consumer_offsets", "__transaction_state", "__share_group_state"] {
-        let response = ask_metadata(&mut client, 12, &[name], true);
+        let response = auto_create(&mut client, 12, name);
         assert_eq!(response.topics[0].partitions.len(), 50, "{name}");
     }
 }

@@ -51,7 +51,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: FindCoordinatorReque
         let topics = vec![topic_of(view.config(), kind)];
         // Only an envelope lets the response wait for the topic, so use one if any client may.
         let creator = if view.guard.is_on() { Creator::Broker } else { Creator::Client };
-        return forward::create_on_first_use(request, creator, topics, respond);
+        return forward::create_on_first_use(request, creator, topics, |world| respond(world, ()));
     }
     let response = answer(request.version, body, &mut locator(*view, to.listener));
     Outcome::Reply(to.answer(&response))

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_metadata::MetadataError;
-use ringlog_metadata::access::Principal;
+use ringlog_metadata::access::{Principal, Subject};
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{
-    self, CreatableTopic, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+    self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
 };
 use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::codec::Writer;
@@ -95,28 +95,25 @@ pub fn call<R: Message>(
 /// Whose rights the controller checks when a topic is created on its first use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Creator {
-    /// The client has named the topic.
+    /// Those of the client that needs the topic.
     Client,
     /// The broker needs the topic for its coordinators.
     Broker,
 }
 
 /// Has topics created on their first use, and then replies with the response that `respond` builds.
-/// It gets the controller's results, or none if the controller has not answered. The client then
-/// retries until the topics exist, as with Kafka.
+/// If the controller has not answered, the client retries until the topics exist, as with Kafka.
 pub fn create_on_first_use<R: Message>(
     request: &Request<'_>,
     creator: Creator,
     topics: Vec<CreatableTopic>,
-    respond: impl FnOnce(&World, Vec<CreatableTopicResult>) -> R + 'static,
+    respond: impl FnOnce(&World) -> R + 'static,
 ) -> Outcome {
     let to = request.reply_to();
     let create = CreateTopicsRequest { topics, ..Default::default() };
     let api = &create_topics::API;
-    let mut outcome = call(request, api, CREATE_TOPICS_VERSION, &create, move |world, result| {
-        let created = result.map(|it: CreateTopicsResponse| it.topics).unwrap_or_default();
-        to.answer(&respond(world, created))
-    });
+    let reply = move |world: &World, _: Result<CreateTopicsResponse, _>| to.answer(&respond(world));
+    let mut outcome = call(request, api, CREATE_TOPICS_VERSION, &create, reply);
     if let Outcome::Forward(wrapped, _) = &mut outcome {
         wrapped.is_optional = true;
         wrapped.own = (creator == Creator::Broker).then_some(create);
@@ -139,9 +136,30 @@ pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> O
     outcome
 }
 
+/// Topics that a client has caused to be created, without waiting for them.
+pub struct AutoCreation {
+    /// The topics.
+    pub topics: Vec<CreatableTopic>,
+    subject: Subject,
+    client_id: String,
+}
+
+impl AutoCreation {
+    pub(crate) fn new(request: &Request<'_>, topics: Vec<CreatableTopic>) -> AutoCreation {
+        let subject = Subject { principal: request.principal.clone(), host: request.peer };
+        AutoCreation { topics, subject, client_id: request.client_id.unwrap_or_default().into() }
+    }
+}
+
 /// The request that creates a streams group's internal topics as if its member had sent it.
 pub fn for_streams_group(creation: TopicCreation) -> Wrapped {
     let TopicCreation { subject, client_id, topics, .. } = creation;
+    for_client(AutoCreation { topics, subject, client_id })
+}
+
+/// The request that creates topics as if their client had sent it.
+pub fn for_client(creation: AutoCreation) -> Wrapped {
+    let AutoCreation { topics, subject, client_id } = creation;
     let api = &create_topics::API;
     let version = CREATE_TOPICS_VERSION;
     let mut body = Vec::new();
@@ -164,7 +182,7 @@ pub fn for_broker(topic: CreatableTopic) -> Wrapped {
     }
 }
 
-/// The topics that [`for_streams_group`] or [`for_broker`] asked for by these `names` and that do
+/// The topics that [`for_client`] or [`for_broker`] asked for by these `names` and that do
 /// not exist now, each with the reason.
 pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, Failure>) -> Vec<(String, String)> {
     match decoded::<CreateTopicsResponse>(&create_topics::API, CREATE_TOPICS_VERSION, result) {

@@ -4,8 +4,8 @@
 //! Brokers are named by their addresses for the listener that the request came through. A partition
 //! whose leader has no such listener has no leader for this client (LISTENER_NOT_FOUND from v6).
 //!
-//! A topic that may be created automatically is created before the answer, so the client finds it
-//! at once. The client needs Describe and Create for that.
+//! As in Kafka, a topic is created automatically only after the answer, which says that the topic
+//! is unknown. The client needs Describe and Create for that.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -14,15 +14,15 @@ use ringlog_metadata::access::Resource;
 use ringlog_metadata::image::TopicImage;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::names;
-use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicResult};
+use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic, OPERATIONS_UNKNOWN,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, ReplyTo, Request, View, World, find_coordinator, forward};
-use crate::forward::Creator;
+use super::{Outcome, ReplyTo, Request, View, World, find_coordinator};
+use crate::forward::AutoCreation;
 
 /// The most topics that one request may auto-create. Further topics are reported as unknown until
 /// the client retries.
@@ -35,10 +35,10 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: MetadataRequest) -> 
         let response = invalid_request(request.version, &body);
         return Outcome::Reply(to.answer(&response));
     }
-    let (missing, mut refused) = to_create(view, request.version, &body);
+    let (missing, refused) = to_create(view, request.version, &body);
+    let reply = to.answer(&answer(view, to, &body, &refused));
     if missing.is_empty() {
-        let response = answer(view, to, &body, &refused);
-        return Outcome::Reply(to.answer(&response));
+        return Outcome::Reply(reply);
     }
     // A default that is not set on this broker is sent as -1, so that the controller decides.
     let defaults = &view.config().defaults;
@@ -52,11 +52,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: MetadataRequest) -> 
             ..CreatableTopic::default()
         },
     });
-    let respond = view.later(request, move |view, results| {
-        refused.extend(refusals(results));
-        answer(view, to, &body, &refused)
-    });
-    forward::create_on_first_use(request, Creator::Client, topics.collect(), respond)
+    Outcome::ReplyAndCreate(reply, Box::new(AutoCreation::new(request, topics.collect())))
 }
 
 /// Whether the request uses fields that its version does not allow (rule 59 of `wire/PROTOCOL.md`).
@@ -113,16 +109,6 @@ fn to_create(
         }
     }
     (missing.into_iter().map(String::from).collect(), refused)
-}
-
-/// The error codes of the topics that the controller will never create. A lack of brokers is not
-/// among them: as with Kafka, the client retries until enough brokers run.
-fn refusals(results: Vec<CreatableTopicResult>) -> HashMap<String, ErrorCode> {
-    use ErrorCode::{InvalidReplicationFactor, ThrottlingQuotaExceeded, TopicAlreadyExists};
-    let passing =
-        [ErrorCode::None, TopicAlreadyExists, InvalidReplicationFactor, ThrottlingQuotaExceeded];
-    let refused = results.into_iter().filter(|topic| !passing.contains(&topic.error_code));
-    refused.map(|topic| (topic.name, topic.error_code)).collect()
 }
 
 fn answer(

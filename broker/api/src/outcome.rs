@@ -16,6 +16,7 @@ use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
 
 use crate::describe_share_group_offsets::ShareOffsetsCall;
+use crate::forward::AutoCreation;
 use crate::partitions::{
     Answers, OffsetFound, OffsetLookup, Operations, PartitionOperation, PartitionRequests, Results,
 };
@@ -36,6 +37,8 @@ pub type Check = Box<dyn FnOnce() -> Result<(), InvalidValue> + Send>;
 pub enum Outcome {
     /// Send this reply.
     Reply(Reply<Slice>),
+    /// Send this reply, and then have these topics created.
+    ReplyAndCreate(Reply<Slice>, Box<AutoCreation>),
     /// Close the connection, and log this reason.
     Close(String),
     /// Send requests to coordinators.

@@ -97,6 +97,7 @@ pub fn completed(outcome: Outcome, complete: Complete) -> Outcome {
         ),
         Outcome::Close(why) => Outcome::Close(why),
         Outcome::CallCoordinators(_)
+        | Outcome::ReplyAndCreate(..)
         | Outcome::CallPartitions(_)
         | Outcome::FindOffsets(..)
         | Outcome::ReadShareOffsets(_)

@@ -322,7 +322,7 @@ impl Producer {
     }
 }
 
-/// Lets the broker create a topic, and returns its number of partitions. Apache Kafka gives the
+/// Lets the broker create a topic, and returns its number of partitions. A broker gives the
 /// same answer while it creates a topic as when it never will, so this waits only for a while.
 fn create(admin: &mut Admin, topic: &str) -> Result<usize> {
     /// How many such answers, which come 100 ms apart, mean that the topic will not be created.

@@ -3,12 +3,14 @@
 
 pub mod publish;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
 use ringlog_api as api;
 use ringlog_api::fetch::Grant;
+use ringlog_api::forward::AutoCreation;
 use ringlog_api::outcome::{AfterForward, Failure, Wrapped};
 use ringlog_api::right::Screened;
 use ringlog_api::table::{Handler, ListenerKind, Row};
@@ -82,10 +84,15 @@ impl DiskParts {
     }
 }
 
+/// The most topics that a shard is having created automatically. Clients ask again for the others.
+const AUTO_CREATIONS_MAX: usize = 10_000;
+
 /// Who waits for the controller's response to a forwarded request.
 pub enum Forwarder {
     /// A client, with the function that decides what it gets.
     Client { to: ReplyTo, after: AfterForward, _charge: Charge },
+    /// Nobody, because these topics are created automatically.
+    AutoCreation { names: Vec<String>, _charge: Charge },
     /// A streams group that needs its internal topics.
     Group(AskedTopics),
     /// The share partitions that need the dead-letter topic with this name.
@@ -107,6 +114,8 @@ pub struct Parts {
     pub long_requests: LongRequests,
     /// The requests that wait for the controller.
     pub forwarded: Slab<ForwardKey, Forwarder>,
+    /// The topics of all [`Forwarder::AutoCreation`]s.
+    pub auto_creations: BTreeSet<String>,
     pub publisher: Publisher,
     pub peers: Peers,
     pub replication: Replication,
@@ -171,6 +180,10 @@ impl Parts {
     fn carry_out(&mut self, cx: &mut Context<'_>, to: ReplyTo, outcome: Outcome) {
         match outcome {
             Outcome::Reply(reply) => cx.reply(to, reply),
+            Outcome::ReplyAndCreate(reply, creation) => {
+                cx.reply(to, reply);
+                self.auto_create(cx, *creation);
+            }
             Outcome::Close(why) => cx.close(to.conn, why),
             Outcome::CallCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
             Outcome::CallPartitions(call) => {
@@ -199,6 +212,20 @@ impl Parts {
                 self.coordinators.producer_ids.serve(cx, Responder { to, respond })
             }
         }
+    }
+
+    /// Asks the controller for the topics that this shard is not asking for already.
+    fn auto_create(&mut self, cx: &mut Context<'_>, mut creation: AutoCreation) {
+        creation.topics.retain(|topic| !self.auto_creations.contains(&topic.name));
+        creation.topics.truncate(AUTO_CREATIONS_MAX - self.auto_creations.len());
+        if creation.topics.is_empty() {
+            return;
+        }
+        let names = Vec::from_iter(creation.topics.iter().map(|topic| topic.name.clone()));
+        self.auto_creations.extend(names.iter().cloned());
+        let wrapped = api::forward::for_client(creation);
+        let _charge = cx.account.charge(Use::Calls, wrapped.bytes);
+        self.forward(cx, Forwarder::AutoCreation { names, _charge }, wrapped);
     }
 
     /// Runs one piece of a long request.
@@ -416,6 +443,16 @@ impl Parts {
                     cx.refused(Lack::ControllerQueue, Fault::Client, &whom);
                 }
                 self.carry_out(cx, to, after(cx.world, envelope, result));
+            }
+            Some(Forwarder::AutoCreation { names, .. }) => {
+                for name in &names {
+                    self.auto_creations.remove(name);
+                }
+                if let Some((topic, why)) = api::forward::not_created(names, result).pop()
+                    && cx.log_limiter.allow()
+                {
+                    tracing::warn!(topic, why, "a topic cannot be created automatically");
+                }
             }
             Some(Forwarder::Group(asked)) => self.coordinators.topics_created(cx, asked, result),
             Some(Forwarder::ShareState) => {
