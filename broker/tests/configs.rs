@@ -134,8 +134,8 @@ fn rule_63_what_is_not_there_is_not_described() {
     for (kind, name, count) in [
         (CLIENT_METRICS, "x", 0),
         (GROUP, "x", 19),
-        // The throttle of moves is not set.
-        (BROKER, "01", ringlog_metadata::broker_config::SETTINGS.len() - 1),
+        // Kafka's settings without the throttles, which are not set, and 9 others.
+        (BROKER, "01", 379 + 9),
     ] {
         let result = describe(&mut client, 4, kind, name, None);
         assert_eq!(
@@ -194,6 +194,29 @@ fn loggers_select_the_lines_of_all_crates_and_name_them_in_json() {
     let count = |name| broker.lines_with(&format!(r#""target":"ringlog_broker::{name}"#)).len();
     assert!(count("control") > 0 && count("node::cluster") > 0);
     assert_eq!(count("node"), count("node::cluster"));
+}
+
+#[test]
+fn kafkas_other_broker_settings_are_described_without_their_secrets() {
+    let set = vec![
+        "queued.max.requests=7",
+        "delegation.token.expiry.time.ms=5000",
+        "delegation.token.secret.key=hunter2",
+    ];
+    let broker = Broker::start_with(Options { set, ..Options::default() });
+    let mut client = broker.client();
+    for (name, shown, source, is_without_effect) in [
+        ("ssl.client.auth", "none", 5, false),
+        ("num.io.threads", "8", 5, true),
+        ("queued.max.requests", "7", 4, true),
+        ("delegation.token.expiry.time.ms", "5000", 4, false),
+        ("delegation.token.secret.key", "null", 4, false),
+    ] {
+        assert_eq!(value(&mut client, BROKER, "1", name), (shown.into(), source), "{name}");
+        let text = one(&mut client, BROKER, "1", name).documentation.unwrap_or_default();
+        assert_eq!(text.contains("has no effect"), is_without_effect, "{name}");
+    }
+    assert!(!format!("{:?}", describe(&mut client, 4, BROKER, "1", None)).contains("hunter2"));
 }
 
 #[test]

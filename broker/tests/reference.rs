@@ -152,10 +152,9 @@ fn broker_settings() -> String {
             config_docs::of_broker(setting.name).expect("every setting has a description"),
         ]
     });
-    let others = unused_config::DYNAMIC.iter().map(|(name, _)| name).chain(unused_config::STATIC);
-    let (obeyed, unused): (BTreeSet<&str>, BTreeSet<&str>) = others
-        .copied()
-        .partition(|name| no_effect::of_broker(name).is_none() || is_read_for_logins(name));
+    let others = unused_config::SETTINGS.iter().map(|setting| setting.name);
+    let (obeyed, unused): (BTreeSet<&str>, BTreeSet<&str>) =
+        others.partition(|name| no_effect::of_broker(name).is_none() || is_read_for_logins(name));
     format!(
         "\n## Broker settings\n\nYou can change a dynamic setting while the broker runs, for \
          example with `kafka-configs`. The broker reads the others only when it starts.\n{}\n\

@@ -364,7 +364,7 @@ fn static_settings(
         statics.insert(DURABILITY.into(), option.value);
     }
     // These are only for DescribeConfigs, so secrets are left out.
-    for setting in sources.effective_settings().filter(|it| describe::is_for_security(&it.name)) {
+    for setting in sources.effective_settings().filter(|it| describe::is_only_described(&it.name)) {
         let value = if describe::is_secret(&setting.name) { "" } else { &setting.given.value };
         statics.entry(setting.name.clone()).or_insert(value.into());
     }

@@ -43,7 +43,8 @@ pub const NAME_BYTES_MAX: usize = 1000;
 /// because they never expire.
 pub const UNKNOWN_MAX: usize = 1000;
 
-const NONE: &str = "\0";
+/// Stands for the default of a setting that has none.
+pub(crate) const NONE: &str = "\0";
 const MIGRATIONS: &[&str] = &["bidirectional", "disabled", "downgrade", "upgrade"];
 const GROUP_PROTOCOLS: &[&str] = &["classic", "consumer", "share", "streams"];
 const AUTHORIZERS: &[&str] = &["", crate::access::STANDARD_AUTHORIZER];
@@ -62,6 +63,7 @@ macro_rules! settings {
         }),*]
     };
 }
+pub(crate) use settings;
 
 use Kind::*;
 
@@ -329,7 +331,7 @@ pub fn is_static(name: &str) -> bool {
 
 /// True for the name of any broker setting, whether it is used here or not.
 pub fn is_known(name: &str) -> bool {
-    find(name).is_some() || unused_config::is_static(name) || unused_config::dynamic(name).is_some()
+    find(name).is_some() || unused_config::find(name).is_some()
 }
 
 /// Returns `X` from `listener.name.LISTENER.X`, Kafka's form for a per-listener setting.

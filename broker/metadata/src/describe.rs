@@ -7,10 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::broker_config::BrokerSetting;
 use crate::config_value::Kind;
 use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::topic_config::{ConfigSources, Source};
-use crate::{broker_config, config_docs, group_config, topic_config, unused_config};
+use crate::{broker_config, config_docs, group_config, no_effect, topic_config, unused_config};
 
 /// The value of a setting in one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +79,7 @@ impl ConfigSources<'_> {
                 };
                 let value = value.map(String::as_str);
                 let value = value.or_else(|| match source {
-                    Source::Default => broker_config::find(name)?.default,
+                    Source::Default => find(name)?.default,
                     _ => None,
                 });
                 if let Some(value) = value {
@@ -149,22 +150,23 @@ impl ConfigSources<'_> {
                 documentation: config_docs::of_group(name),
             }
         };
+        let is_set = |name| own.is_some_and(|own| own.contains_key(name));
         group_config::SETTINGS
             .iter()
+            .chain(group_config::WITHOUT_EFFECT.iter().filter(|setting| is_set(setting.name)))
             .filter(|setting| wanted.has(setting.name))
             .map(entry)
             .collect()
     }
 
-    /// This broker's settings, limited to `wanted`: those that Ringlog knows, those for TLS and
-    /// SASL that it was started with, and any others that were set dynamically.
+    /// This broker's settings, limited to `wanted`: all of Kafka's and Ringlog's, those for a
+    /// listener's TLS and SASL that it was started with, and any others that were set dynamically.
     pub fn describe_broker(&self, wanted: &Wanted<'_>) -> Vec<Entry> {
         let node = self.node_id.to_string();
         let dynamic = [self.dynamic(&node), self.dynamic("")];
-        let served = broker_config::SETTINGS.iter().map(|setting| setting.name);
+        let all = broker_config::SETTINGS.iter().chain(unused_config::SETTINGS).map(|it| it.name);
         // Kafka lists a throttle only while it is set, and tools rely on that.
-        let served =
-            served.filter(|it| *it != broker_config::MOVE_RATE || self.broker_value(it).is_some());
+        let served = all.filter(|it| !is_throttle(it) || self.broker_value(it).is_some());
         let set = dynamic.into_iter().flatten().flat_map(|configs| configs.keys());
         let security = self.statics.keys().filter(|name| is_for_security(name));
         let names: BTreeSet<&str> = served.chain(set.chain(security).map(String::as_str)).collect();
@@ -185,7 +187,6 @@ impl ConfigSources<'_> {
     }
 
     fn broker_entry(&self, name: &str, synonyms: Vec<Synonym>) -> Entry {
-        let kind: Option<Kind> = broker_config::kind_of(name);
         let own = synonyms.iter().find(|synonym| synonym.name == name);
         Entry {
             name: name.to_string(),
@@ -197,16 +198,42 @@ impl ConfigSources<'_> {
             source: synonyms.first().map_or(Source::Default, |first| first.source),
             is_sensitive: is_secret(name),
             synonyms,
-            config_type: kind.map_or(0, Kind::config_type),
-            documentation: config_docs::of_broker(name),
+            config_type: kind_of(name).map_or(0, Kind::config_type),
+            documentation: config_docs::of_broker(name).or_else(|| note_on_effect(name)),
         }
     }
 }
 
+/// The broker setting of that name, whether Ringlog uses it or not.
+fn find(name: &str) -> Option<&'static BrokerSetting> {
+    broker_config::find(name).or_else(|| unused_config::find(name))
+}
+
+fn kind_of(name: &str) -> Option<Kind> {
+    find(broker_config::without_listener(name).unwrap_or(name)).map(|setting| setting.kind)
+}
+
+fn is_throttle(name: &str) -> bool {
+    name == broker_config::MOVE_RATE || name.ends_with(".replication.throttled.rate")
+}
+
+/// The documentation of a setting that the broker only stores.
+fn note_on_effect(name: &str) -> Option<String> {
+    if is_for_security(name) {
+        return None;
+    }
+    no_effect::of_broker(name).map(|why| format!("This setting {why}."))
+}
+
 /// The type of a broker setting, or `None` if its value must be hidden. Passwords are hidden, and
-/// so are unknown settings, which could be passwords.
+/// so are unknown settings and URLs, which could contain passwords.
 fn shown_kind(name: &str) -> Option<Kind> {
-    broker_config::kind_of(name).filter(|kind| *kind != Kind::Password)
+    kind_of(name).filter(|kind| *kind != Kind::Password && !name.ends_with(".url"))
+}
+
+/// Whether a node keeps this setting of its configuration only for DescribeConfigs.
+pub fn is_only_described(name: &str) -> bool {
+    is_for_security(name) || unused_config::find(name).is_some() && !is_throttle(name)
 }
 
 /// Whether DescribeConfigs hides the value of this broker setting.
@@ -214,10 +241,11 @@ pub fn is_secret(name: &str) -> bool {
     shown_kind(name).is_none()
 }
 
-/// Whether this is a broker setting for TLS or SASL, of all listeners or of one.
-pub fn is_for_security(name: &str) -> bool {
+/// Whether this is a broker setting for TLS or logins, of all listeners or of one.
+fn is_for_security(name: &str) -> bool {
     let base = broker_config::without_listener(name).unwrap_or(name);
-    base.starts_with("ssl.") || base.starts_with("sasl.") || broker_config::is_for_sasl(name)
+    let starts = ["ssl.", "principal.", "delegation.token.", "connection.failed.authentication."];
+    starts.iter().any(|start| base.starts_with(start)) || broker_config::is_for_sasl(name)
 }
 
 /// Which settings were asked for.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use Kind::*;
 
 use crate::broker_config::Mode;
-use crate::config_value::{INT_MAX, Kind, check_size, check_value, is_true, trim};
+use crate::config_value::{INT_MAX, Kind, LONG_MAX, check_size, check_value, is_true, trim};
 use crate::features::{DEAD_LETTERS_FROM, SHARE_VERSION};
 use crate::image::{Image, RESOURCE_GROUP};
 pub use crate::offset_reset::OffsetReset;
@@ -59,7 +59,7 @@ const ISOLATION_LEVEL: &str = "share.isolation.level";
 const RENEW_ENABLE: &str = "share.renew.acknowledge.enable";
 const ISOLATION_LEVELS: &[&str] = &["read_committed", "read_uncommitted"];
 
-/// Every group setting, ascending by name.
+/// Every group setting that has an effect, ascending by name.
 pub const SETTINGS: &[GroupSetting] = &[
     setting(ASSIGNMENT_INTERVAL, Int(0, INT_MAX), "1000"),
     setting(HEARTBEAT_INTERVAL, Int(1, INT_MAX), "5000"),
@@ -82,9 +82,21 @@ pub const SETTINGS: &[GroupSetting] = &[
     setting("streams.session.timeout.ms", Int(1, INT_MAX), "45000"),
 ];
 
+/// Kafka's other group settings. They are stored, reported, and described while they are set.
+pub const WITHOUT_EFFECT: &[GroupSetting] = &[
+    setting("consumer.assignor.offload.enable", Boolean, "true"),
+    setting("share.assignor.offload.enable", Boolean, "true"),
+    setting("streams.acceptable.recovery.lag", Long(0, LONG_MAX), "10000"),
+    setting("streams.assignor.name", Word(&["sticky"]), "sticky"),
+    setting("streams.assignor.offload.enable", Boolean, "true"),
+    setting("streams.num.warmup.replicas", Int(0, INT_MAX), "2"),
+    setting("streams.rack.aware.assignment.tags", List, ""),
+    setting("streams.task.offset.interval.ms", Int(1, INT_MAX), "60000"),
+];
+
 /// The group setting with this name.
 pub fn find(name: &str) -> Option<&'static GroupSetting> {
-    SETTINGS.iter().find(|setting| setting.name == name)
+    SETTINGS.iter().chain(WITHOUT_EFFECT).find(|setting| setting.name == name)
 }
 
 /// The ids of the groups that have settings of their own, ascending.

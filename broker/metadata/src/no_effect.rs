@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use crate::config_value::retired;
 use crate::delta::Delta;
-use crate::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::internal_topics::Kind;
-use crate::{broker_config, topic_config};
+use crate::{broker_config, group_config, topic_config};
 
 /// The most settings that one warning lists. A single request may set thousands.
 const NAMED_MAX: usize = 10;
@@ -32,6 +32,10 @@ pub fn of_topic(name: &str) -> Option<&'static str> {
         "remote.copy.lag.ms",
     ];
     NAMES.contains(&name).then_some(UNUSED)
+}
+
+fn of_group(name: &str) -> Option<&'static str> {
+    group_config::WITHOUT_EFFECT.iter().any(|setting| setting.name == name).then_some(UNUSED)
 }
 
 /// Why a broker setting has no effect; `None` if the broker behaves as it says.
@@ -69,6 +73,7 @@ pub fn warnings(delta: &Delta) -> Vec<String> {
                 }
                 RESOURCE_TOPIC => ("topic", of_topic(name)),
                 RESOURCE_BROKER => ("broker", of_broker(name)),
+                RESOURCE_GROUP => ("group", of_group(name)),
                 _ => continue,
             };
             let Some(reason) = reason.or(retired(name, value)) else { continue };

@@ -4,155 +4,237 @@
 //! and are stored and described as they were set. The two `*.replication.throttled.rate` settings
 //! are an exception: `cluster/throttle.rs` does use them.
 //!
-//! Invariant: each table is sorted by name, and a name appears in only one of the tables here and
-//! in [`super::broker_config`].
+//! The settings of TLS and SASL are here too, because `ringlog-config` reads and checks them.
+//!
+//! Invariant: the table is sorted by name, and has no name of [`super::broker_config`].
 
 use Kind::*;
 
+use crate::broker_config::{BrokerSetting, Mode, NONE, settings};
 use crate::config_value::{INT_MAX, Kind, LONG_MAX};
 
-/// The settings that are dynamic in Kafka, with their types and valid values.
-pub const DYNAMIC: &[(&str, Kind)] = &[
-    ("background.threads", Int(1, INT_MAX)),
-    ("config.providers", List),
-    ("follower.fetch.last.tiered.offset.enable", Boolean),
-    ("follower.replication.throttled.rate", Long(0, LONG_MAX)),
-    ("group.consumer.assignor.offload.enable", Boolean),
-    ("group.coordinator.cached.buffer.max.bytes", Int(524_288, INT_MAX)),
-    ("group.share.assignor.offload.enable", Boolean),
-    ("group.streams.assignor.offload.enable", Boolean),
-    ("leader.replication.throttled.rate", Long(0, LONG_MAX)),
-    ("log.cleaner.threads", Int(0, INT_MAX)),
-    ("metric.reporters", List),
-    ("num.io.threads", Int(1, INT_MAX)),
-    ("num.network.threads", Int(1, INT_MAX)),
-    ("num.recovery.threads.per.data.dir", Int(1, INT_MAX)),
-    ("num.replica.fetchers", Int(1, INT_MAX)),
-    ("principal.builder.class", Class),
-    ("remote.fetch.max.wait.ms", Int(1, INT_MAX)),
-    ("remote.list.offsets.request.timeout.ms", Long(1, LONG_MAX)),
-    ("remote.log.index.file.cache.total.size.bytes", Long(1, LONG_MAX)),
-    ("remote.log.manager.copier.thread.pool.size", Int(1, INT_MAX)),
-    ("remote.log.manager.expiration.thread.pool.size", Int(1, INT_MAX)),
-    ("remote.log.manager.follower.thread.pool.size", Int(1, INT_MAX)),
-    ("remote.log.reader.threads", Int(1, INT_MAX)),
-    ("sasl.enabled.mechanisms", List),
-    ("sasl.jaas.config", Password),
-    ("sasl.kerberos.kinit.cmd", Text),
-    ("sasl.kerberos.min.time.before.relogin", Long(i64::MIN, LONG_MAX)),
-    ("sasl.kerberos.principal.to.local.rules", List),
-    ("sasl.kerberos.service.name", Text),
-    ("sasl.kerberos.ticket.renew.jitter", Double),
-    ("sasl.kerberos.ticket.renew.window.factor", Double),
-    ("sasl.login.refresh.buffer.seconds", Short),
-    ("sasl.login.refresh.min.period.seconds", Short),
-    ("sasl.login.refresh.window.factor", Double),
-    ("sasl.login.refresh.window.jitter", Double),
-    ("sasl.mechanism.inter.broker.protocol", Text),
-    ("share.coordinator.cached.buffer.max.bytes", Int(524_288, INT_MAX)),
-    ("ssl.cipher.suites", List),
-    ("ssl.client.auth", Word(&["required", "requested", "none"])),
-    ("ssl.enabled.protocols", List),
-    ("ssl.endpoint.identification.algorithm", Text),
-    ("ssl.engine.factory.class", Class),
-    ("ssl.key.password", Password),
-    ("ssl.keymanager.algorithm", Text),
-    ("ssl.keystore.certificate.chain", Password),
-    ("ssl.keystore.key", Password),
-    ("ssl.keystore.location", Text),
-    ("ssl.keystore.password", Password),
-    ("ssl.keystore.type", Text),
-    ("ssl.protocol", Text),
-    ("ssl.provider", Text),
-    ("ssl.secure.random.implementation", Text),
-    ("ssl.trustmanager.algorithm", Text),
-    ("ssl.truststore.certificates", Password),
-    ("ssl.truststore.location", Text),
-    ("ssl.truststore.password", Password),
-    ("ssl.truststore.type", Text),
-];
+const INT: Kind = Int(i32::MIN, INT_MAX);
+const LONG: Kind = Long(i64::MIN, LONG_MAX);
 
-/// The settings that Kafka reads only at startup.
+/// The settings with Kafka's types and defaults. A default is left out if it names a mechanism or a
+/// Java class of which Ringlog has no equivalent.
 #[rustfmt::skip]
-pub const STATIC: &[&str] = &[
-    "add.partitions.to.txn.retry.backoff.max.ms", "add.partitions.to.txn.retry.backoff.ms",
-    "alter.config.policy.class.name", "alter.log.dirs.replication.quota.window.num",
-    "alter.log.dirs.replication.quota.window.size.seconds", "client.quota.callback.class",
-    "connection.failed.authentication.delay.ms", "connections.max.reauth.ms",
-    "controller.performance.always.log.threshold.ms", "controller.performance.sample.period.ms",
-    "controller.quorum.append.linger.ms", "controller.quorum.election.backoff.max.ms",
-    "controller.quorum.fetch.max.bytes", "controller.quorum.fetch.snapshot.max.bytes",
-    "controller.quorum.request.timeout.ms", "controller.quorum.retry.backoff.ms",
-    "controller.socket.timeout.ms", "create.topic.policy.class.name",
-    "delegation.token.expiry.check.interval.ms", "delegation.token.expiry.time.ms",
-    "delegation.token.max.lifetime.ms", "delegation.token.secret.key",
-    "delete.records.purgatory.purge.interval.requests", "early.start.listeners",
-    "fetch.purgatory.purge.interval.requests", "group.coordinator.append.linger.ms",
-    "group.coordinator.background.threads", "group.coordinator.threads",
-    "group.share.dlq.manager.class.name", "group.share.persister.class.name",
-    "group.streams.acceptable.recovery.lag", "group.streams.assignors",
-    "group.streams.max.warmup.replicas", "group.streams.min.task.offset.interval.ms",
-    "group.streams.num.warmup.replicas", "group.streams.rack.aware.assignment.tags",
-    "group.streams.task.offset.interval.ms", "group.streams.topology.description.plugin.class",
-    "initial.broker.registration.timeout.ms", "internal.metadata.delete.delay.millis",
-    "internal.metadata.log.segment.bytes", "internal.metadata.max.batch.size.in.bytes",
-    "kafka.metrics.polling.interval.secs", "kafka.metrics.reporters", "log.dir.failure.timeout.ms",
-    "log.flush.start.offset.checkpoint.interval.ms", "max.request.partition.size.limit",
-    "metadata.max.idle.interval.ms", "metrics.num.samples", "metrics.recording.level",
-    "metrics.sample.window.ms", "num.replica.alter.log.dirs.threads", "offsets.load.buffer.size",
-    "offsets.topic.compression.codec", "producer.id.expiration.check.interval.ms",
-    "producer.purgatory.purge.interval.requests", "queued.max.request.bytes", "queued.max.requests",
-    "remote.log.index.file.cache.ttl.ms", "remote.log.manager.copy.quota.window.num",
-    "remote.log.manager.copy.quota.window.size.seconds",
-    "remote.log.manager.fetch.quota.window.num",
-    "remote.log.manager.fetch.quota.window.size.seconds",
-    "remote.log.manager.task.retry.backoff.max.ms", "remote.log.manager.task.retry.backoff.ms",
-    "remote.log.manager.task.retry.jitter", "remote.log.manager.thread.pool.size",
-    "remote.log.metadata.custom.metadata.max.bytes", "remote.log.metadata.manager.class.name",
-    "remote.log.metadata.manager.class.path", "remote.log.metadata.manager.impl.prefix",
-    "remote.log.metadata.manager.listener.name", "remote.log.reader.max.pending.tasks",
-    "remote.log.storage.manager.class.name", "remote.log.storage.manager.class.path",
-    "remote.log.storage.manager.impl.prefix", "replica.fetch.backoff.ms", "replica.fetch.min.bytes",
-    "replica.high.watermark.checkpoint.interval.ms", "replica.socket.receive.buffer.bytes",
-    "replication.quota.window.num", "replication.quota.window.size.seconds", "request.timeout.ms",
-    "sasl.client.callback.handler.class", "sasl.login.callback.handler.class", "sasl.login.class",
-    "sasl.login.connect.timeout.ms", "sasl.login.read.timeout.ms",
-    "sasl.login.retry.backoff.max.ms", "sasl.login.retry.backoff.ms",
-    "sasl.mechanism.controller.protocol", "sasl.oauthbearer.allow.unverified.audience",
-    "sasl.oauthbearer.allow.unverified.issuer", "sasl.oauthbearer.assertion.algorithm",
-    "sasl.oauthbearer.assertion.claim.aud", "sasl.oauthbearer.assertion.claim.exp.seconds",
-    "sasl.oauthbearer.assertion.claim.iss", "sasl.oauthbearer.assertion.claim.jti.include",
-    "sasl.oauthbearer.assertion.claim.nbf.seconds", "sasl.oauthbearer.assertion.claim.sub",
-    "sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.private.key.file",
-    "sasl.oauthbearer.assertion.private.key.passphrase", "sasl.oauthbearer.assertion.template.file",
-    "sasl.oauthbearer.client.credentials.client.id",
-    "sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.clock.skew.seconds",
-    "sasl.oauthbearer.expected.audience", "sasl.oauthbearer.expected.issuer",
-    "sasl.oauthbearer.jwks.endpoint.refresh.ms",
-    "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
-    "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", "sasl.oauthbearer.jwks.endpoint.url",
-    "sasl.oauthbearer.jwt.retriever.class", "sasl.oauthbearer.jwt.validator.class",
-    "sasl.oauthbearer.scope", "sasl.oauthbearer.scope.claim.name",
-    "sasl.oauthbearer.sub.claim.name", "sasl.oauthbearer.token.endpoint.url",
-    "sasl.server.callback.handler.class", "sasl.server.max.receive.size", "security.providers",
-    "server.max.startup.time.ms", "share.coordinator.append.linger.ms",
-    "share.coordinator.load.buffer.size", "share.coordinator.state.topic.compression.codec",
-    "share.coordinator.threads", "share.fetch.purgatory.purge.interval.requests",
-    "socket.connection.setup.timeout.max.ms", "socket.connection.setup.timeout.ms",
-    "socket.listen.backlog.size", "socket.receive.buffer.bytes", "socket.send.buffer.bytes",
-    "ssl.allow.dn.changes", "ssl.allow.san.changes", "ssl.principal.mapping.rules",
-    "telemetry.max.bytes", "transaction.state.log.load.buffer.size",
-    "transaction.two.phase.commit.enable", "unclean.leader.election.interval.ms",
-    "unstable.api.versions.enable", "unstable.feature.versions.enable",
-];
+pub const SETTINGS: &[BrokerSetting] = settings! {
+    "add.partitions.to.txn.retry.backoff.max.ms", INT, "100", Static;
+    "add.partitions.to.txn.retry.backoff.ms", INT, "20", Static;
+    "alter.config.policy.class.name", Class, NONE, Static;
+    "alter.log.dirs.replication.quota.window.num", INT, "11", Static;
+    "alter.log.dirs.replication.quota.window.size.seconds", INT, "1", Static;
+    "background.threads", Int(1, INT_MAX), "10", Dynamic;
+    "client.quota.callback.class", Class, NONE, Static;
+    "config.providers", List, "", Dynamic;
+    "connection.failed.authentication.delay.ms", INT, "100", Static;
+    "connections.max.reauth.ms", LONG, "0", Static;
+    "controller.performance.always.log.threshold.ms", LONG, "2000", Static;
+    "controller.performance.sample.period.ms", LONG, "60000", Static;
+    "controller.quorum.append.linger.ms", INT, "25", Static;
+    "controller.quorum.election.backoff.max.ms", INT, "1000", Static;
+    "controller.quorum.fetch.max.bytes", INT, "1048576", Static;
+    "controller.quorum.fetch.snapshot.max.bytes", INT, "1048576", Static;
+    "controller.quorum.request.timeout.ms", INT, "2000", Static;
+    "controller.quorum.retry.backoff.ms", INT, "20", Static;
+    "controller.socket.timeout.ms", INT, "30000", Static;
+    "create.topic.policy.class.name", Class, NONE, Static;
+    "delegation.token.expiry.check.interval.ms", LONG, "3600000", Static;
+    "delegation.token.expiry.time.ms", LONG, "86400000", Static;
+    "delegation.token.max.lifetime.ms", LONG, "604800000", Static;
+    "delegation.token.secret.key", Password, NONE, Static;
+    "delete.records.purgatory.purge.interval.requests", INT, "1", Static;
+    "early.start.listeners", List, NONE, Static;
+    "fetch.purgatory.purge.interval.requests", INT, "1000", Static;
+    "follower.fetch.last.tiered.offset.enable", Boolean, "false", Dynamic;
+    "follower.replication.throttled.rate", Long(0, LONG_MAX), NONE, Dynamic;
+    "group.consumer.assignor.offload.enable", Boolean, "true", Dynamic;
+    "group.coordinator.append.linger.ms", INT, "-1", Static;
+    "group.coordinator.background.threads", INT, "2", Static;
+    "group.coordinator.cached.buffer.max.bytes", Int(524_288, INT_MAX), "1048588", Dynamic;
+    "group.coordinator.threads", INT, "4", Static;
+    "group.share.assignor.offload.enable", Boolean, "true", Dynamic;
+    "group.share.dlq.manager.class.name", Text, NONE, Static;
+    "group.share.persister.class.name", Text, NONE, Static;
+    "group.streams.acceptable.recovery.lag", LONG, "10000", Static;
+    "group.streams.assignor.offload.enable", Boolean, "true", Dynamic;
+    "group.streams.assignors", List, "sticky", Static;
+    "group.streams.max.warmup.replicas", INT, "20", Static;
+    "group.streams.min.task.offset.interval.ms", INT, "15000", Static;
+    "group.streams.num.warmup.replicas", INT, "2", Static;
+    "group.streams.rack.aware.assignment.tags", List, "", Static;
+    "group.streams.task.offset.interval.ms", INT, "60000", Static;
+    "group.streams.topology.description.plugin.class", Class, NONE, Static;
+    "initial.broker.registration.timeout.ms", INT, "60000", Static;
+    "internal.metadata.delete.delay.millis", LONG, "60000", Static;
+    "internal.metadata.log.segment.bytes", INT, NONE, Static;
+    "internal.metadata.max.batch.size.in.bytes", INT, "8388608", Static;
+    "kafka.metrics.polling.interval.secs", INT, "10", Static;
+    "kafka.metrics.reporters", List, "", Static;
+    "leader.replication.throttled.rate", Long(0, LONG_MAX), NONE, Dynamic;
+    "log.cleaner.threads", Int(0, INT_MAX), "1", Dynamic;
+    "log.dir.failure.timeout.ms", LONG, "30000", Static;
+    "log.flush.start.offset.checkpoint.interval.ms", INT, "60000", Static;
+    "max.request.partition.size.limit", INT, "2000", Static;
+    "metadata.max.idle.interval.ms", INT, "500", Static;
+    "metric.reporters", List, "", Dynamic;
+    "metrics.num.samples", INT, "2", Static;
+    "metrics.recording.level", Text, "INFO", Static;
+    "metrics.sample.window.ms", LONG, "30000", Static;
+    "num.io.threads", Int(1, INT_MAX), "8", Dynamic;
+    "num.network.threads", Int(1, INT_MAX), "3", Dynamic;
+    "num.recovery.threads.per.data.dir", Int(1, INT_MAX), "2", Dynamic;
+    "num.replica.alter.log.dirs.threads", INT, NONE, Static;
+    "num.replica.fetchers", Int(1, INT_MAX), "1", Dynamic;
+    "offsets.load.buffer.size", INT, "5242880", Static;
+    "offsets.topic.compression.codec", INT, "0", Static;
+    "principal.builder.class", Class,
+        "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder", Dynamic;
+    "producer.id.expiration.check.interval.ms", INT, "600000", Static;
+    "producer.purgatory.purge.interval.requests", INT, "1000", Static;
+    "queued.max.request.bytes", LONG, "-1", Static;
+    "queued.max.requests", INT, "500", Static;
+    "remote.fetch.max.wait.ms", Int(1, INT_MAX), "500", Dynamic;
+    "remote.list.offsets.request.timeout.ms", Long(1, LONG_MAX), "30000", Dynamic;
+    "remote.log.index.file.cache.total.size.bytes", Long(1, LONG_MAX), "1073741824", Dynamic;
+    "remote.log.index.file.cache.ttl.ms", LONG, "900000", Static;
+    "remote.log.manager.copier.thread.pool.size", Int(1, INT_MAX), "10", Dynamic;
+    "remote.log.manager.copy.quota.window.num", INT, "11", Static;
+    "remote.log.manager.copy.quota.window.size.seconds", INT, "1", Static;
+    "remote.log.manager.expiration.thread.pool.size", Int(1, INT_MAX), "10", Dynamic;
+    "remote.log.manager.fetch.quota.window.num", INT, "11", Static;
+    "remote.log.manager.fetch.quota.window.size.seconds", INT, "1", Static;
+    "remote.log.manager.follower.thread.pool.size", Int(1, INT_MAX), "2", Dynamic;
+    "remote.log.manager.task.retry.backoff.max.ms", LONG, "30000", Static;
+    "remote.log.manager.task.retry.backoff.ms", LONG, "500", Static;
+    "remote.log.manager.task.retry.jitter", Double, "0.2", Static;
+    "remote.log.manager.thread.pool.size", INT, "2", Static;
+    "remote.log.metadata.custom.metadata.max.bytes", INT, "128", Static;
+    "remote.log.metadata.manager.class.name", Text, NONE, Static;
+    "remote.log.metadata.manager.class.path", Text, NONE, Static;
+    "remote.log.metadata.manager.impl.prefix", Text, "rlmm.config.", Static;
+    "remote.log.metadata.manager.listener.name", Text, NONE, Static;
+    "remote.log.reader.max.pending.tasks", INT, "100", Static;
+    "remote.log.reader.threads", Int(1, INT_MAX), "10", Dynamic;
+    "remote.log.storage.manager.class.name", Text, NONE, Static;
+    "remote.log.storage.manager.class.path", Text, NONE, Static;
+    "remote.log.storage.manager.impl.prefix", Text, "rsm.config.", Static;
+    "replica.fetch.backoff.ms", INT, "1000", Static;
+    "replica.fetch.min.bytes", INT, "1", Static;
+    "replica.high.watermark.checkpoint.interval.ms", LONG, "5000", Static;
+    "replica.socket.receive.buffer.bytes", INT, "65536", Static;
+    "replication.quota.window.num", INT, "11", Static;
+    "replication.quota.window.size.seconds", INT, "1", Static;
+    "request.timeout.ms", INT, "30000", Static;
+    "sasl.client.callback.handler.class", Class, NONE, Static;
+    "sasl.enabled.mechanisms", List, "", Dynamic;
+    "sasl.jaas.config", Password, NONE, Dynamic;
+    "sasl.kerberos.kinit.cmd", Text, "/usr/bin/kinit", Dynamic;
+    "sasl.kerberos.min.time.before.relogin", Long(i64::MIN, LONG_MAX), "60000", Dynamic;
+    "sasl.kerberos.principal.to.local.rules", List, "DEFAULT", Dynamic;
+    "sasl.kerberos.service.name", Text, NONE, Dynamic;
+    "sasl.kerberos.ticket.renew.jitter", Double, "0.05", Dynamic;
+    "sasl.kerberos.ticket.renew.window.factor", Double, "0.8", Dynamic;
+    "sasl.login.callback.handler.class", Class, NONE, Static;
+    "sasl.login.class", Class, NONE, Static;
+    "sasl.login.connect.timeout.ms", INT, NONE, Static;
+    "sasl.login.read.timeout.ms", INT, NONE, Static;
+    "sasl.login.refresh.buffer.seconds", Short, "300", Dynamic;
+    "sasl.login.refresh.min.period.seconds", Short, "60", Dynamic;
+    "sasl.login.refresh.window.factor", Double, "0.8", Dynamic;
+    "sasl.login.refresh.window.jitter", Double, "0.05", Dynamic;
+    "sasl.login.retry.backoff.max.ms", LONG, "10000", Static;
+    "sasl.login.retry.backoff.ms", LONG, "100", Static;
+    "sasl.mechanism.controller.protocol", Text, NONE, Static;
+    "sasl.mechanism.inter.broker.protocol", Text, NONE, Dynamic;
+    "sasl.oauthbearer.allow.unverified.audience", Boolean, "false", Static;
+    "sasl.oauthbearer.allow.unverified.issuer", Boolean, "false", Static;
+    "sasl.oauthbearer.assertion.algorithm", Text, "RS256", Static;
+    "sasl.oauthbearer.assertion.claim.aud", Text, NONE, Static;
+    "sasl.oauthbearer.assertion.claim.exp.seconds", INT, "300", Static;
+    "sasl.oauthbearer.assertion.claim.iss", Text, NONE, Static;
+    "sasl.oauthbearer.assertion.claim.jti.include", Boolean, "false", Static;
+    "sasl.oauthbearer.assertion.claim.nbf.seconds", INT, "60", Static;
+    "sasl.oauthbearer.assertion.claim.sub", Text, NONE, Static;
+    "sasl.oauthbearer.assertion.file", Text, NONE, Static;
+    "sasl.oauthbearer.assertion.private.key.file", Text, NONE, Static;
+    "sasl.oauthbearer.assertion.private.key.passphrase", Password, NONE, Static;
+    "sasl.oauthbearer.assertion.template.file", Text, NONE, Static;
+    "sasl.oauthbearer.client.credentials.client.id", Text, NONE, Static;
+    "sasl.oauthbearer.client.credentials.client.secret", Password, NONE, Static;
+    "sasl.oauthbearer.clock.skew.seconds", INT, "30", Static;
+    "sasl.oauthbearer.expected.audience", List, "", Static;
+    "sasl.oauthbearer.expected.issuer", Text, NONE, Static;
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms", LONG, "3600000", Static;
+    "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", LONG, "10000", Static;
+    "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", LONG, "100", Static;
+    "sasl.oauthbearer.jwks.endpoint.url", Text, NONE, Static;
+    "sasl.oauthbearer.jwt.retriever.class", Class, NONE, Static;
+    "sasl.oauthbearer.jwt.validator.class", Class,
+        "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator", Static;
+    "sasl.oauthbearer.scope", Text, NONE, Static;
+    "sasl.oauthbearer.scope.claim.name", Text, "scope", Static;
+    "sasl.oauthbearer.sub.claim.name", Text, "sub", Static;
+    "sasl.oauthbearer.token.endpoint.url", Text, NONE, Static;
+    "sasl.server.callback.handler.class", Class, NONE, Static;
+    "sasl.server.max.receive.size", INT, "524288", Static;
+    "security.providers", Text, NONE, Static;
+    "server.max.startup.time.ms", LONG, "9223372036854775807", Static;
+    "share.coordinator.append.linger.ms", INT, "-1", Static;
+    "share.coordinator.cached.buffer.max.bytes", Int(524_288, INT_MAX), "1048588", Dynamic;
+    "share.coordinator.load.buffer.size", INT, "5242880", Static;
+    "share.coordinator.state.topic.compression.codec", INT, "0", Static;
+    "share.coordinator.threads", INT, "1", Static;
+    "share.fetch.purgatory.purge.interval.requests", INT, "1000", Static;
+    "socket.connection.setup.timeout.max.ms", LONG, "30000", Static;
+    "socket.connection.setup.timeout.ms", LONG, "10000", Static;
+    "socket.listen.backlog.size", INT, "50", Static;
+    "socket.receive.buffer.bytes", INT, "102400", Static;
+    "socket.send.buffer.bytes", INT, "102400", Static;
+    "ssl.allow.dn.changes", Boolean, "false", Static;
+    "ssl.allow.san.changes", Boolean, "false", Static;
+    "ssl.cipher.suites", List, "", Dynamic;
+    "ssl.client.auth", Word(&["required", "requested", "none"]), "none", Dynamic;
+    "ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3", Dynamic;
+    "ssl.endpoint.identification.algorithm", Text, "https", Dynamic;
+    "ssl.engine.factory.class", Class, NONE, Dynamic;
+    "ssl.key.password", Password, NONE, Dynamic;
+    "ssl.keymanager.algorithm", Text, "SunX509", Dynamic;
+    "ssl.keystore.certificate.chain", Password, NONE, Dynamic;
+    "ssl.keystore.key", Password, NONE, Dynamic;
+    "ssl.keystore.location", Text, NONE, Dynamic;
+    "ssl.keystore.password", Password, NONE, Dynamic;
+    "ssl.keystore.type", Text, "JKS", Dynamic;
+    "ssl.principal.mapping.rules", Text, "DEFAULT", Static;
+    "ssl.protocol", Text, "TLSv1.3", Dynamic;
+    "ssl.provider", Text, NONE, Dynamic;
+    "ssl.secure.random.implementation", Text, NONE, Dynamic;
+    "ssl.trustmanager.algorithm", Text, "PKIX", Dynamic;
+    "ssl.truststore.certificates", Password, NONE, Dynamic;
+    "ssl.truststore.location", Text, NONE, Dynamic;
+    "ssl.truststore.password", Password, NONE, Dynamic;
+    "ssl.truststore.type", Text, "JKS", Dynamic;
+    "telemetry.max.bytes", INT, "1048576", Static;
+    "transaction.state.log.load.buffer.size", INT, "5242880", Static;
+    "transaction.two.phase.commit.enable", Boolean, "false", Static;
+    "unclean.leader.election.interval.ms", LONG, "300000", Static;
+    "unstable.api.versions.enable", Boolean, "false", Static;
+    "unstable.feature.versions.enable", Boolean, "false", Static;
+};
+
+/// The setting of that name.
+pub fn find(name: &str) -> Option<&'static BrokerSetting> {
+    let at = SETTINGS.binary_search_by(|setting| setting.name.cmp(name)).ok()?;
+    SETTINGS.get(at)
+}
 
 /// The type of an unused dynamic setting; `None` for any other name.
 pub fn dynamic(name: &str) -> Option<Kind> {
-    let at = DYNAMIC.binary_search_by(|(other, _)| (*other).cmp(name)).ok()?;
-    DYNAMIC.get(at).map(|(_, kind)| *kind)
+    find(name).filter(|setting| setting.mode == Mode::Dynamic).map(|setting| setting.kind)
 }
 
 /// Whether this is an unused static setting.
 pub fn is_static(name: &str) -> bool {
-    STATIC.binary_search(&name).is_ok()
+    find(name).is_some_and(|setting| setting.mode == Mode::Static)
 }

@@ -123,8 +123,7 @@ fn values_are_shown_as_kafka_shows_them() {
 #[test]
 fn the_tables_of_broker_settings_are_sound() {
     assert!(broker_config::SETTINGS.is_sorted_by(|left, right| left.name < right.name));
-    assert!(unused_config::DYNAMIC.is_sorted_by(|left, right| left.0 < right.0));
-    assert!(unused_config::STATIC.is_sorted_by(|left, right| left < right));
+    assert!(unused_config::SETTINGS.is_sorted_by(|left, right| left.name < right.name));
     for setting in broker_config::SETTINGS {
         assert_eq!(broker_config::find(setting.name), Some(setting));
         assert_eq!(broker_config::is_static(setting.name), setting.mode == Mode::Static);
@@ -137,9 +136,7 @@ fn the_tables_of_broker_settings_are_sound() {
         }
     }
     // Seven of the settings exist only in Ringlog, and two belong to Kafka's authorizer.
-    let all = broker_config::SETTINGS.len() - 9
-        + unused_config::DYNAMIC.len()
-        + unused_config::STATIC.len();
+    let all = broker_config::SETTINGS.len() - 9 + unused_config::SETTINGS.len();
     assert_eq!(all, KAFKA_SETTINGS);
 }
 

@@ -63,3 +63,10 @@ fn a_stored_value_that_is_retired_is_named() {
         assert!(warnings(&with("memory"), &with("written")).is_empty());
     }
 }
+
+#[test]
+fn a_groups_setting_without_effect_is_reported() {
+    let set = image(&[(GROUP, "g", "streams.num.warmup.replicas", "1")]);
+    let line = r#"streams.num.warmup.replicas of group "g": has no effect in this broker"#;
+    assert_eq!(warnings(&image(&[]), &set), [line]);
+}

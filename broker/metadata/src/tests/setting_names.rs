@@ -1,20 +1,13 @@
 //! Compares Ringlog's tables of settings with the full lists of Apache Kafka 4.4.0.
 
 use crate::config_value::Kind;
-use crate::{broker_config, group_config, topic_config};
+use crate::describe::Wanted;
+use crate::topic_config::ConfigSources;
+use crate::{broker_config, group_config, topic_config, unused_config};
 
 /// Kafka's names for the types of settings, indexed by their codes in DescribeConfigs.
 const TYPES: [&str; 10] =
     ["UNKNOWN", "BOOLEAN", "STRING", "INT", "SHORT", "LONG", "DOUBLE", "LIST", "CLASS", "PASSWORD"];
-
-/// The settings of streams groups that need assignors which Ringlog lacks.
-const REFUSED: [&str; 5] = [
-    "streams.acceptable.recovery.lag",
-    "streams.assignor.name",
-    "streams.num.warmup.replicas",
-    "streams.rack.aware.assignment.tags",
-    "streams.task.offset.interval.ms",
-];
 
 /// Name and type of each of Kafka's settings in a scope.
 fn kafka(scope: &str) -> Vec<(&'static str, &'static str)> {
@@ -35,8 +28,6 @@ fn every_topic_and_group_setting_is_known_with_its_type() {
         assert_eq!(type_of(topic_config::find(name).map(|setting| setting.kind)), kind, "{name}");
     }
     for (name, kind) in kafka("group") {
-        let is_refused = name.ends_with(".assignor.offload.enable") || REFUSED.contains(&name);
-        let kind = if is_refused { "UNKNOWN" } else { kind };
         assert_eq!(type_of(group_config::find(name).map(|setting| setting.kind)), kind, "{name}");
     }
 }
@@ -62,6 +53,23 @@ fn every_dynamic_broker_setting_but_the_listeners_can_be_changed_in_kafkas_scope
             assert_eq!(allowed("", name), scope == "cluster", "{name}");
             assert_eq!(allowed("1", name), scope != "listener", "{name}");
             assert!(allowed("1", &format!("listener.name.plaintext.{name}")), "{name}");
+        }
+    }
+}
+
+#[test]
+fn every_broker_setting_but_the_throttles_is_described_and_every_password_is_hidden() {
+    let image = &super::describe::image(&[]);
+    let sources = ConfigSources { image, statics: &Default::default(), node_id: 1 };
+    let entries = sources.describe_broker(&Wanted::new(None));
+    for (name, kind) in ["static", "cluster", "broker", "listener"].into_iter().flat_map(kafka) {
+        let entry = entries.iter().find(|entry| entry.name == name);
+        let is_throttle = name.ends_with(".throttled.rate") || name == broker_config::MOVE_RATE;
+        assert_eq!(entry.is_none(), is_throttle, "{name}");
+        let Some(entry) = entry else { continue };
+        assert_eq!(entry.is_sensitive, kind == "PASSWORD" || name.ends_with(".url"), "{name}");
+        if unused_config::find(name).is_some() {
+            assert_eq!(TYPES[entry.config_type as usize], kind, "{name}");
         }
     }
 }
