@@ -77,7 +77,7 @@ fn answer_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> ErrorC
     let topics = view.dirs.iter().flat_map(|dir| &dir.topics);
     if topics.map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
         let name = request.api.name;
-        return Outcome::Close(format!("{name} names more than {PARTITIONS_MAX} partitions"));
+        return Outcome::TooLarge(format!("{name} names more than {PARTITIONS_MAX} partitions"));
     }
     let mut found = BTreeMap::<&str, BTreeMap<i32, &str>>::new();
     for dir in &view.dirs {

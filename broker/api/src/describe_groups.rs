@@ -18,7 +18,7 @@ use crate::outcome::Weight;
 /// Answers a DescribeGroups request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeGroupsRequest) -> Outcome {
     if body.groups.len() > IDS_MAX {
-        return Outcome::Close(format!("DescribeGroups names more than {IDS_MAX} groups"));
+        return Outcome::TooLarge(format!("DescribeGroups names more than {IDS_MAX} groups"));
     }
     let version = request.version;
     let with_operations = body.include_authorized_operations;

@@ -29,7 +29,9 @@ use crate::partitions::{OffsetFound, OffsetLookup};
 /// Answers a ListOffsets request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) -> Outcome {
     if body.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
-        return Outcome::Close(format!("ListOffsets names more than {PARTITIONS_MAX} partitions"));
+        return Outcome::TooLarge(format!(
+            "ListOffsets names more than {PARTITIONS_MAX} partitions"
+        ));
     }
     let mut topics = Vec::with_capacity(body.topics.len());
     let mut lookups = Vec::new();

@@ -41,6 +41,8 @@ pub enum Outcome {
     ReplyAndCreate(Reply<Slice>, Box<AutoCreation>),
     /// Close the connection, and log this reason.
     Close(String),
+    /// The same for a request that exceeds a limit of Ringlog's. `/health` shows the reason too.
+    TooLarge(String),
     /// Send requests to coordinators.
     CallCoordinators(CoordinatorCall),
     /// Send requests to partitions, on whichever shards own them.
@@ -151,9 +153,20 @@ pub enum BadRequest {
     TooHeavy { api: &'static str, elements_max: usize },
 }
 
+impl BadRequest {
+    /// Whether the request is refused only for its size.
+    pub fn is_too_large(&self) -> bool {
+        !matches!(self, BadRequest::Malformed { .. })
+    }
+}
+
 impl From<BadRequest> for Outcome {
     fn from(why: BadRequest) -> Outcome {
-        Outcome::Close(why.to_string())
+        if why.is_too_large() {
+            Outcome::TooLarge(why.to_string())
+        } else {
+            Outcome::Close(why.to_string())
+        }
     }
 }
 
@@ -170,7 +183,7 @@ impl Outcome {
 
     /// A request with more than [`PARTITIONS_MAX`] partitions ends its connection.
     pub fn too_many_partitions(api: &Api) -> Outcome {
-        Outcome::Close(format!("{} names more than {PARTITIONS_MAX} partitions", api.name))
+        Outcome::TooLarge(format!("{} names more than {PARTITIONS_MAX} partitions", api.name))
     }
 }
 

@@ -95,7 +95,7 @@ pub fn completed(outcome: Outcome, complete: Complete) -> Outcome {
             wrapped,
             Box::new(|world, envelope, result| completed(after(world, envelope, result), complete)),
         ),
-        Outcome::Close(why) => Outcome::Close(why),
+        Outcome::Close(_) | Outcome::TooLarge(_) => outcome,
         Outcome::CallCoordinators(_)
         | Outcome::ReplyAndCreate(..)
         | Outcome::CallPartitions(_)

@@ -236,7 +236,7 @@ fn parse<A: StateApi>(
     }
     if entries.len() * group.len() > KEY_BYTES_MAX {
         let name = request.api.name;
-        return Err(Outcome::Close(format!("the keys in {name} exceed {KEY_BYTES_MAX} bytes")));
+        return Err(Outcome::TooLarge(format!("the keys in {name} exceed {KEY_BYTES_MAX} bytes")));
     }
     Ok((group, entries))
 }

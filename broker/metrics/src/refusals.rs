@@ -57,6 +57,8 @@ pub enum Lack {
     ShareSessions,
     /// Room for another open or unverified transaction in one partition.
     Transactions,
+    /// Room within a limit that no setting changes, such as that on the size of one request.
+    FixedLimit,
 }
 
 /// How operators are told of a [`Lack`].
@@ -91,6 +93,7 @@ impl Lack {
         Lack::DiskTime,
         Lack::ShareSessions,
         Lack::Transactions,
+        Lack::FixedLimit,
     ];
 
     /// The name of the resource, and the remedy.
@@ -196,6 +199,11 @@ impl Lack {
                 remedy: "Check the transaction coordinators, and look for clients that leave \
                          thousands of transactions open.",
             },
+            Lack::FixedLimit => Words {
+                label: "fixed_limit",
+                resource: "room within a fixed limit",
+                remedy: "Look at the client's error, and at the documentation's page on limits.",
+            },
             Lack::DiskTime => Words {
                 label: "disk_time",
                 resource: "a disk that takes batches within a minute",
@@ -286,6 +294,9 @@ fn message(lack: Lack, fault: Fault, whom: &str) -> String {
     let Words { resource, remedy, .. } = lack.words();
     let whom: String = whom.chars().filter(|it| !it.is_control()).take(WHOM_CHARS_MAX).collect();
     match fault {
+        _ if lack == Lack::FixedLimit => {
+            format!("The node has refused {whom}. It may lack {resource}. {remedy}")
+        }
         Fault::Broker => format!("The node lacks {resource} for {whom}. {remedy}"),
         Fault::Client => {
             format!("The node lacks {resource} for {whom}, but serves others. {remedy}")

@@ -19,7 +19,7 @@ use ringlog_wire::{ErrorCode, Uuid, Writer};
 
 use self::node::{Node, REQUEST_BYTES_MAX, exchange, frame, last};
 use crate::common::client::produce_request;
-use crate::common::{Broker, Client, Options, records};
+use crate::common::{Broker, Client, Options, records, wait_until};
 use crate::configs;
 
 /// The type of a topic in the APIs for settings.
@@ -80,6 +80,29 @@ fn a_request_with_a_million_elements_is_refused_before_it_is_decoded() {
     });
     assert_eq!(is_answered, [false; 3]);
     assert!(node.peak_bytes() < 64 << 20, "{}", node.peak_bytes());
+}
+
+#[test]
+fn a_refusal_at_a_fixed_limit_shows_in_health_and_in_the_log() {
+    let node = Node::start(true);
+    let long_id = frame(&api::join_group::API, 9, &mut |path, field| match (last(path), field) {
+        ("member_id", Field::Text(it)) => *it = "m".repeat(2000),
+        (_, field) => node.fill(path, field),
+    });
+    let states = repeating(&node, &api::list_groups::API, "states_filter", 40_000);
+    let partitions = repeating(&node, &api::offset_fetch::API, "partition_indexes", 100_001);
+    for (request, warning) in [
+        (long_id, "has refused JoinGroup of"),
+        (states, "ListGroups request has more than"),
+        (partitions, "OffsetFetch names more than"),
+    ] {
+        wait_until(warning, || {
+            exchange(&mut node.process.client(), &request);
+            let (status, health) = node.process.get("/health");
+            status == 200 && health.contains(warning)
+        });
+    }
+    wait_until("a line", || !node.process.lines_with("has refused JoinGroup of").is_empty());
 }
 
 #[test]

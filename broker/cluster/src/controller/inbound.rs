@@ -431,7 +431,7 @@ impl Inbound {
 
     /// Such a refusal is only a warning. Applications do not use this listener, and a node that
     /// cannot reach its controller reports that itself.
-    fn refuse_for<M: Send + 'static>(
+    pub fn refuse_for<M: Send + 'static>(
         &mut self,
         core: &mut Core<M>,
         conn: ConnId,

@@ -13,6 +13,7 @@ use ringlog_controller::decisions::ControllerNode;
 use ringlog_metadata::access::{Authorizer, Principal};
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::{Image, Position};
+use ringlog_metrics::refusals::Lack;
 use ringlog_net::link::Link;
 use ringlog_shard::ConnId;
 use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
@@ -163,6 +164,9 @@ impl Requests {
                     self.inbound.refuse_for_memory(core, frame.conn, why);
                 }
                 Ok(waiting) => drop(self.waiting.insert(frame.conn, waiting)),
+                Err(RequestError::Body(why)) if why.is_too_large() => {
+                    self.inbound.refuse_for(core, frame.conn, Lack::FixedLimit, &why.to_string());
+                }
                 Err(why) => self.inbound.refuse(core, frame.conn, &why),
             }
         }
@@ -255,7 +259,7 @@ fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, 
             })
         }
         Err(Outcome::Reply(refusal)) => Ok(Answer::Now(refusal.bytes)),
-        Err(Outcome::Close(why)) => Err(RequestError::Denied(why)),
+        Err(Outcome::Close(why) | Outcome::TooLarge(why)) => Err(RequestError::Denied(why)),
         Err(_) => unreachable!("a refusal is a reply or closes the connection"),
     }
 }

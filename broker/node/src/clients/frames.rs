@@ -10,10 +10,12 @@ use ringlog_api::fetch::Grant;
 use ringlog_api::table::{ListenerKind, Row};
 use ringlog_api::{Reply, Request, table};
 use ringlog_metrics::Refused;
+use ringlog_metrics::outcomes::may_be_fixed_limit;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_net::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::frame::{SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 
@@ -203,6 +205,9 @@ impl Clients {
         if pacing::applies(row, frame_bytes)
             && let Err(why) = self.pacing.begin(row, request)
         {
+            if why.is_too_large() {
+                cx.report_too_large(&why);
+            }
             return self.reject_frame(cx, conn, &why.to_string());
         }
         let (landed, landed_bytes) = self.take_landed(cx, conn).unzip();
@@ -404,7 +409,9 @@ impl Clients {
         mut reply: Option<Reply<Slice>>,
     ) {
         if reply.as_ref().is_some_and(|reply| reply.bytes.is_empty()) {
-            return self.abort_connection(cx, conn, "the response exceeds the maximum frame size");
+            let why = "the response exceeds the maximum frame size";
+            cx.report_too_large(&why);
+            return self.abort_connection(cx, conn, why);
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         self.throttles.replying(cx, conn, sequence, reply.as_mut());
@@ -415,6 +422,9 @@ impl Clients {
         session.encoded.add(encoded, unsent);
         self.pacing.answered(conn, sequence, session.peer.ip(), encoded);
         let started = session.answer(sequence, reply);
+        if !errors.is_empty() {
+            report_limit(cx, session, started.key, &errors);
+        }
         for code in errors {
             cx.counters.error(started.key, code);
         }
@@ -512,4 +522,14 @@ fn send(cx: &mut Context<'_>, conn: ConnId, reply: Reply<Slice>) {
         sent = at;
     }
     cx.core.send(conn, &reply.bytes[sent..]);
+}
+
+/// Tells the operator of a response with an error that a fixed limit may have caused.
+#[cold]
+fn report_limit(cx: &mut Context<'_>, session: &Session<Slice>, key: i16, errors: &[ErrorCode]) {
+    let Some(Row { api, .. }) = table::find(ListenerKind::Broker, key) else { return };
+    if let Some(code) = errors.iter().find(|code| may_be_fixed_limit(api, **code)) {
+        let what = format_args!("{} of {} with {}", api.name, session.client(), code.name());
+        cx.refused(Lack::FixedLimit, Fault::Client, &what);
+    }
 }

@@ -193,6 +193,12 @@ impl<'a> Context<'a> {
         self.counters.refusals.note(self.core.steady_ms(), lack, fault, whom);
     }
 
+    /// Reports that a request exceeds a fixed limit. The line about its closed connection names the
+    /// client.
+    pub fn report_too_large(&mut self, why: &dyn std::fmt::Display) {
+        self.refused(Lack::FixedLimit, Fault::Client, &format_args!("a request ({why})"));
+    }
+
     /// Reserves the file descriptors that this many open logs need.
     pub fn reserve_descriptors(&mut self, logs: usize) {
         self.disk.handles.reserve(&self.shared.connections, self.shared.config.shards, logs);

@@ -185,6 +185,10 @@ impl Parts {
                 self.auto_create(cx, *creation);
             }
             Outcome::Close(why) => cx.close(to.conn, why),
+            Outcome::TooLarge(why) => {
+                cx.report_too_large(&why);
+                cx.close(to.conn, why);
+            }
             Outcome::CallCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
             Outcome::CallPartitions(call) => {
                 self.partition_calls.begin(cx, &mut self.coordinators, to, call)
@@ -235,7 +239,7 @@ impl Parts {
         let row = table::find(ListenerKind::Broker, request.api.key).expect("it was found before");
         match row.limit.check(&request) {
             Ok(_) => _ = self.request(cx, row, &request, None, Grant::ALL),
-            Err(why) => cx.close(request.conn, why.to_string()),
+            Err(why) => self.carry_out(cx, request.reply_to(), why.into()),
         }
     }
 

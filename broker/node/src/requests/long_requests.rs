@@ -15,6 +15,7 @@ use ringlog_metadata::access::Principal;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
+use ringlog_wire::DecodeError;
 
 use crate::context::Context;
 use crate::memory::account::{Charge, Use};
@@ -156,7 +157,11 @@ impl LongRequests {
             }
             Err(error) => {
                 let to = self.all.remove(at).sender.to;
-                cx.close(to.conn, format!("cannot read a long {} request: {error}", to.api.name));
+                let why = format!("cannot read a long {} request: {error}", to.api.name);
+                if error == DecodeError::TooHeavy {
+                    cx.report_too_large(&why);
+                }
+                cx.close(to.conn, why);
                 None
             }
         }
