@@ -5,10 +5,12 @@
 
 use std::time::Duration;
 
+use crate::common::cli::Cli;
 use crate::common::client::{Client, Topic, produce_request};
+use crate::common::exposition::get;
 use crate::common::oracle::{Target, case, check};
 use crate::common::records::{self, batch, batch_of_size, compressed, idempotent, reheaded};
-use crate::common::{Broker, Options, eventually, now_ms};
+use crate::common::{Broker, Options, eventually, now_ms, wait_until};
 use ringlog_wire::ErrorCode::{
     InvalidProducerEpoch, InvalidRequest, InvalidRequiredAcks, InvalidTopicException,
     OutOfOrderSequenceNumber, UnknownServerError, UnknownTopicOrPartition,
@@ -671,10 +673,8 @@ fn unknown_partitions_come_before_all_other_refusals() {
     assert_eq!(client.offset_as(4, &topic, 0, -1).offset, 1);
 }
 
-/// The limit on decompressed bytes applies to the whole request. Otherwise one small request could
-/// have thousands of batches that each decompress to 100 MiB.
 #[test]
-fn batches_of_a_request_open_to_a_hundred_mebibytes_together() {
+fn the_batches_of_a_request_may_decompress_to_any_sum() {
     let broker = Broker::start();
     let mut client = broker.client();
     let topic = client.create("t", 4);
@@ -682,11 +682,31 @@ fn batches_of_a_request_open_to_a_hundred_mebibytes_together() {
     let mut request = produce_request(-1, &topic, 0, bomb.clone());
     let data = |index| PartitionProduceData { index, records: Some(bomb.clone()) };
     request.topic_data[0].partition_data = (0..4).map(data).collect();
-    for _ in 0..2 {
-        let response: ProduceResponse = client.call(&produce::API, 9, &request);
-        let codes = response.responses[0].partition_responses.iter().map(|told| told.error_code);
-        let none = ErrorCode::None;
-        let large = ErrorCode::MessageTooLarge;
-        assert_eq!(codes.collect::<Vec<_>>(), [none, none, none, large]);
+    assert_eq!(codes(&client.call(&produce::API, 9, &request)), [ErrorCode::None; 4]);
+}
+
+#[test]
+fn a_very_compressible_batch_is_refused_only_where_it_would_be_held_whole() {
+    let broker =
+        Broker::start_with(Options { memory: "1G", http: "127.0.0.1:0", ..Options::default() });
+    let mut client = broker.client();
+    let topic = client.create("t", 1);
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    let now = now_ms();
+    builder.push(now, Some(b"a"), Some(&vec![0; 101 << 20]), &[]);
+    builder.push(now + 1, Some(b"b"), Some(b"end"), &[]);
+    let bomb = compressed(&builder.finish(), Compression::Zstd, 1);
+    assert_eq!(client.append(&topic, 0, bomb.clone()), 0);
+    assert_eq!(client.offset_as(4, &topic, 0, now + 1).offset, 1);
+    assert_eq!(Cli::of(&broker).out("consume t --max-bytes 3").lines().last(), Some("end"));
+    for (name, settings) in [
+        ("compacted", "cleanup.policy=compact"),
+        ("converted", "compression.type=uncompressed max.message.bytes=200000000"),
+    ] {
+        let topic = client.create(name, 1);
+        Cli::of(&broker).out(&format!("settings set --topic {name} {settings}"));
+        let refused = client.produce_as(9, -1, &topic, 0, bomb.clone());
+        assert_eq!(refused.error_code, ErrorCode::MessageTooLarge, "{name}");
     }
+    wait_until("a warning", || get(&broker, "/health").1.contains("decompresses to too much"));
 }

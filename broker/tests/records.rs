@@ -683,11 +683,7 @@ fn rule_20_bombs() {
     check(
         &target,
         &topic,
-        vec![
-            case("gzip of 64 MiB", gzip(64), "NONE"),
-            case("gzip of 101 MiB", gzip(101), "MESSAGE_TOO_LARGE").but_kafka_says("NONE"),
-            case("a good one", good(), "NONE"),
-        ],
+        vec![case("gzip of 101 MiB", gzip(101), "NONE"), case("a good one", good(), "NONE")],
     );
 }
 

@@ -34,7 +34,7 @@ mod stream;
 pub use builder::{BatchBuilder, BatchOptions};
 pub use compression::Compression;
 pub use error::BatchError;
-pub use inflate::{Codecs, INFLATED_BYTES_MAX};
+pub use inflate::{Codecs, INFLATED_BYTES_MAX, STREAMED_BYTES_MAX};
 pub use marker::TransactionEnd;
 pub use record::{Record, RecordHeaderIter, RecordIter, WalkSummary};
 pub use slices::{Outline, Run, end_offset, outlines};
@@ -371,8 +371,12 @@ impl<'a> Batch<'a> {
     /// Decompresses the batch. Unlike in [`Batch::recompress`], offset deltas may have gaps, as
     /// compaction leaves them.
     pub fn open(&self, codecs: &mut Codecs, bytes_max: usize) -> Result<BatchHeader, BatchError> {
-        let (_, header) = self.rewrite(codecs, Compression::None, -1, bytes_max, false)?;
-        Ok(header)
+        match self.rewrite(codecs, Compression::None, -1, bytes_max, false) {
+            Err(BatchError::Deflated { .. }) => {
+                Err(BatchError::Inflated { bytes_max: bytes_max as u64 })
+            }
+            opened => opened.map(|(_, header)| header),
+        }
     }
 
     fn rewrite(

@@ -55,7 +55,7 @@ const TOPICS: &[(&str, &str)] = &[
       this, in milliseconds."),
     ("max.decompressed.message.bytes",
      "The largest decompressed record that Kafka accepts, in bytes. Ringlog has a fixed limit of \
-      100 MiB for all records of a request."),
+      1 GiB for a batch, or 100 MiB in a compacted topic."),
     ("max.message.bytes",
      "The size of the largest record batch that the broker accepts, in bytes."),
     ("message.timestamp.after.max.ms",

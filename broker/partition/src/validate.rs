@@ -13,8 +13,8 @@
 
 use ringlog_metadata::rules::{Recompress, TopicRules, Validation};
 use ringlog_wire::batch::{
-    Batch, BatchError, BatchHeader, Codecs, Compression, HEADER_BYTES, MAGIC, NO_PRODUCER_ID,
-    OVERHEAD_BYTES, Seen, TimestampType, WalkSummary,
+    Batch, BatchError, BatchHeader, Codecs, Compression, HEADER_BYTES, INFLATED_BYTES_MAX, MAGIC,
+    NO_PRODUCER_ID, OVERHEAD_BYTES, Seen, TimestampType, WalkSummary,
 };
 use ringlog_wire::error::ErrorCode;
 
@@ -53,7 +53,7 @@ impl ProduceError {
         ProduceError { code, why, records: Vec::new() }
     }
 
-    /// Whether the records decompress to more than [`Codecs::allow`] has allowed.
+    /// Whether the records decompress to more than [`Codecs::allow`] or a fixed limit allows.
     pub fn is_over_allowance(&self) -> bool {
         *self == refuse(BatchError::Inflated { bytes_max: 0 })
     }
@@ -249,7 +249,14 @@ fn recompressed<'a>(
     level: i32,
 ) -> Result<Batch<'a>, ProduceError> {
     let bytes_max = context.rules.message_bytes_max.saturating_sub(HEADER_BYTES);
-    let (summary, header) = batch.recompress(codecs, to, level, bytes_max).map_err(refuse)?;
+    // With a generous `max.message.bytes`, a tiny batch could otherwise take that much memory.
+    let held_max = bytes_max.min(INFLATED_BYTES_MAX as usize);
+    let (summary, header) = match batch.recompress(codecs, to, level, held_max) {
+        Err(BatchError::Deflated { .. }) if held_max < bytes_max => {
+            return Err(refuse(BatchError::Inflated { bytes_max: INFLATED_BYTES_MAX }));
+        }
+        converted => converted.map_err(refuse)?,
+    };
     check_records(batch, &summary, context, codecs)?;
     Ok(stamped(Batch::from_parts(header, codecs.body()), context, summary.max_timestamp))
 }
@@ -423,7 +430,8 @@ fn refuse(error: BatchError) -> ProduceError {
         BatchError::Corrupt(_) => (ErrorCode::InvalidRecord, "The records cannot be decompressed."),
         BatchError::Inflated { .. } => (
             ErrorCode::MessageTooLarge,
-            "The records of one request exceed 100 MiB when decompressed.",
+            "The batch decompresses to more than 1 GiB, or to more than 100 MiB that the broker \
+             would have to hold at once.",
         ),
         BatchError::Deflated { .. } => {
             let why = "The batch exceeds max.message.bytes after conversion to the topic's \

@@ -72,7 +72,9 @@ fn stamps(batch: &Batch<'_>, whole: &[u8]) {
 /// Checks that decompression terminates, and that a valid batch stays valid when recompressed.
 fn opened(batch: &Batch<'_>) {
     let mut codecs = Codecs::new();
+    codecs.allow(INFLATED_BYTES_MAX);
     let Ok(summary) = batch.walk_opened(&mut codecs) else { return };
+    codecs.allow(u64::MAX);
     for codec in [Compression::None, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         let bytes_max = INFLATED_BYTES_MAX as usize + (1 << 20);
         let again = batch.recompress(&mut codecs, codec, 1, bytes_max).expect("it was good");

@@ -49,8 +49,7 @@ pub enum BatchError {
     /// The records open to more than a batch may hold.
     #[error("the records decompress to more than {bytes_max} bytes")]
     Inflated {
-        /// The limit, [`super::INFLATED_BYTES_MAX`]. It applies to one batch, and to all batches of
-        /// a request together.
+        /// The limit for one batch.
         bytes_max: u64,
     },
     /// The records, compressed anew, are larger than they may be.

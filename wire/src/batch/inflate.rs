@@ -6,7 +6,7 @@
 //! zstd's window (at most 128 MiB, touched only as far as it is written). Buffers larger than
 //! [`KEPT_BYTES_MAX`] are freed after the batch that needed them.
 //!
-//! For any input, decompression stops with a [`BatchError`] once it exceeds [`INFLATED_BYTES_MAX`]
+//! For any input, decompression stops with a [`BatchError`] once it exceeds [`STREAMED_BYTES_MAX`]
 //! bytes or the remaining budget of [`Codecs::allow`].
 
 use std::io::{self, BufRead, Read};
@@ -22,9 +22,11 @@ mod snappy;
 pub(super) use lz4::Lz4;
 pub(super) use snappy::{Snappy, XERIAL_HEAD};
 
-/// The most bytes that one batch's records may decompress to. This is what the largest request
-/// could carry uncompressed (Kafka's default `socket.request.max.bytes`). A larger batch is a
-/// decompression bomb, or at least cannot come from a client with default settings.
+/// The most bytes that one batch's records may decompress to. It bounds the time for which a
+/// decompression bomb keeps a thread busy.
+pub const STREAMED_BYTES_MAX: u64 = 1 << 30;
+/// The most decompressed bytes that a broker holds at once: a block of snappy, or a whole batch
+/// that it compacts. The largest request could carry as much uncompressed, by Kafka's default.
 pub const INFLATED_BYTES_MAX: u64 = 100 << 20;
 
 /// The size in bytes of the window through which decompressed records are read. Larger records are
@@ -140,7 +142,7 @@ impl Codecs {
             Compression::Lz4 => Source::Lz4(Lz4::new(body, &mut self.block)?),
             Compression::Zstd => Source::Zstd(Zstd::new(body, &mut self.inflate_zstd)?),
         };
-        let left = INFLATED_BYTES_MAX.min(self.left);
+        let left = STREAMED_BYTES_MAX.min(self.left);
         let window = &mut self.window;
         let budget = &mut self.left;
         let stream =
@@ -164,7 +166,7 @@ pub(super) struct Stream<'a> {
     budget: &'a mut u64,
 }
 
-const INFLATED: BatchError = BatchError::Inflated { bytes_max: INFLATED_BYTES_MAX };
+const INFLATED: BatchError = BatchError::Inflated { bytes_max: STREAMED_BYTES_MAX };
 
 impl Stream<'_> {
     /// The bytes in the window that have not been consumed yet.

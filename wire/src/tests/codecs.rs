@@ -140,7 +140,7 @@ fn bomb(codec: Compression, zeros: usize) -> Vec<u8> {
 fn a_bomb_costs_what_the_limit_says() {
     let mut codecs = Codecs::new();
     for codec in CODECS {
-        // The limit is on the stream, so a batch just below it passes.
+        // A batch just below the limit passes with every codec.
         let below = bomb(codec, INFLATED_BYTES_MAX as usize - 100);
         assert!(walk(&below, &mut codecs).is_ok(), "{codec:?}");
         assert!(below.len() < 6 << 20, "{codec:?}: {} bytes", below.len());
@@ -160,7 +160,11 @@ fn a_bomb_costs_what_the_limit_says() {
     first.write_all(&head).expect("memory");
     body.splice(0..0, first.finish().expect("memory"));
     let inflated = Err(BatchError::Inflated { bytes_max: INFLATED_BYTES_MAX });
-    assert_eq!(walk(&rebuilt(&large_record(), Compression::Gzip, &body), &mut codecs), inflated);
+    let bytes = rebuilt(&large_record(), Compression::Gzip, &body);
+    let endless = BatchError::Inflated { bytes_max: STREAMED_BYTES_MAX };
+    assert_eq!(walk(&bytes, &mut codecs), Err(endless));
+    let opened = Batch::parse(&bytes).expect("whole").0.open(&mut codecs, 1000);
+    assert_eq!(opened, Err(BatchError::Inflated { bytes_max: 1000 }));
     // A snappy block that claims to decompress to 4 GiB.
     let body = [0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0];
     let bytes = rebuilt(&large_record(), Compression::Snappy, &body);

@@ -314,8 +314,6 @@ pub struct CheckedBatch {
     pub topic_partition: TopicPartition,
     /// The batch as it must be stored.
     pub stored: Result<Vec<u8>, ProduceError>,
-    /// The bytes that were decompressed.
-    pub inflated: u64,
 }
 
 /// The result of a job on a helper thread.

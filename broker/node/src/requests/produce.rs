@@ -10,8 +10,8 @@
 //! 5. `acknowledged` and `produced` collect the results, and the last one sends the response.
 //!
 //! A request with acks = 0 gets no response, and an error closes its connection (rule 11 of
-//! `wire/PROTOCOL.md`). On each shard, a limit of 100 MiB bounds the decompressed size of a
-//! request's batches, and that size counts against the connection's share of the turn.
+//! `wire/PROTOCOL.md`). The bytes that the shard decompresses for a request count against the
+//! connection's share of the turn, and [`slow`] bounds them.
 
 mod crossing;
 mod prefetch;
@@ -178,7 +178,6 @@ impl AppendParams {
         let problems_left = self.problems_left.min(validate::RECORD_PROBLEMS_MAX);
         self.problems_left -= problems_left;
         AppendParams {
-            allowance: self.allowance.for_later(),
             problems_left,
             is_overtaking: self.is_overtaking,
             ..AppendParams::new(self.on_behalf, self.version, self.transactional_id.clone())

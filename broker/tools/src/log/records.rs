@@ -3,7 +3,7 @@
 use ringlog_metadata::internal_topics::Kind as InternalTopic;
 use ringlog_metadata::names::METADATA_TOPIC;
 use ringlog_wire::DecodeError;
-use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, INFLATED_BYTES_MAX, Record};
+use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Record, STREAMED_BYTES_MAX};
 use ringlog_wire::records::share::ShareRecord;
 use ringlog_wire::records::{ControlRecord, GroupRecord, MetadataRecord, TransactionRecord};
 use ringlog_wire::value::Fields;
@@ -95,6 +95,6 @@ pub fn decompress<'a>(batch: &Batch<'_>, codecs: &'a mut Codecs) -> Result<Batch
     if header.records_count == 0 && batch.body().is_empty() {
         return Ok(Batch::from_parts(BatchHeader { attributes: 0, ..*header }, &[]));
     }
-    let header = batch.open(codecs, INFLATED_BYTES_MAX as usize)?;
+    let header = batch.open(codecs, STREAMED_BYTES_MAX as usize)?;
     Ok(Batch::from_parts(header, codecs.body()))
 }

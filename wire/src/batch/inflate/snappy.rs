@@ -36,12 +36,12 @@ impl<'a> Snappy<'a> {
     }
 
     /// Decompresses the next bytes into `out`, and returns their number, or 0 at the end. No block
-    /// may decompress to more than `left` bytes.
+    /// may decompress to more than `left` bytes, or than [`INFLATED_BYTES_MAX`].
     pub fn read(&mut self, out: &mut [u8], left: u64) -> Result<usize, BatchError> {
         while self.opened.is_read() {
             let Some(block) = self.next_block()? else { return Ok(0) };
             let bytes = snap::raw::decompress_len(block).map_err(|_| CORRUPT)?;
-            if bytes as u64 > left {
+            if bytes as u64 > left.min(INFLATED_BYTES_MAX) {
                 return Err(BatchError::Inflated { bytes_max: INFLATED_BYTES_MAX });
             }
             if bytes / EXPANSION_MAX > block.len() {

@@ -5,9 +5,10 @@ use ringlog_storage::{DiskPlan, OpenBatch, ReadError, ReadPlan, TimeAnswer, Time
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{BatchError, Codecs};
 
-use super::{DiskReader, end_read, read_blocking};
+use super::{DiskReader, end_read};
 use crate::context::Context;
 use crate::files::read::{BlockingRead, ColdRead, ReadFor};
+use crate::message::Completion;
 use crate::message::event::Event;
 
 /// The most compressed batches that a shard decompresses at once for timestamp searches.
@@ -78,8 +79,8 @@ impl DiskReader {
         }
     }
 
-    /// Decompresses a batch for a timestamp search. It runs on the helper thread so that the shard
-    /// is not blocked, and only a few run at once so that segment rolls are not delayed.
+    /// Decompresses a batch for a timestamp search. That can take seconds, so it runs neither on
+    /// the shard nor on the ordered helper, which rolls the segments.
     pub fn search_batch(&mut self, cx: &mut Context<'_>, read: ColdRead, batch: OpenBatch) {
         if self.searches_running == SEARCHES_MAX {
             // The batch is dropped here, and read again when the search gets its turn.
@@ -88,7 +89,7 @@ impl DiskReader {
         }
         self.searches_running += 1;
         let job = move || BlockingRead::Searched(batch.search(&mut Codecs::new()));
-        read_blocking(cx, read, job);
+        cx.spawn_unordered(move || Completion::Read(read, job()));
     }
 
     /// A compressed batch was opened for a search by time.

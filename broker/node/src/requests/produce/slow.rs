@@ -3,12 +3,9 @@
 //! *Work* is measured in decompressed bytes, times [`validate::effort`]. A batch that does not fit
 //! into its request's [`REQUEST_WORK`] [waits](super::waiting) to be checked on a helper thread.
 
-use std::cell::Cell;
-use std::rc::Rc;
-
 use ringlog_partition::validate;
 use ringlog_partition::validate::{BatchContext, ProduceError};
-use ringlog_wire::batch::{Batch, Codecs, INFLATED_BYTES_MAX};
+use ringlog_wire::batch::{Batch, Codecs};
 
 /// The work that one request may cause on a shard, which takes 10 to 30 ms.
 pub const REQUEST_WORK: u64 = 16 << 20;
@@ -21,8 +18,6 @@ const SETUP_BYTES: u64 = 4 << 10;
 pub struct Allowance {
     /// The work on the shard itself.
     pub work: u64,
-    /// The bytes that may be decompressed, once a batch of the request has had to wait.
-    inflatable: Option<Rc<Cell<u64>>>,
     /// The effort and the allowed bytes of the check in progress.
     granted: Option<Granted>,
     /// The bytes that have been decompressed.
@@ -35,8 +30,7 @@ struct Granted {
 }
 
 impl Allowance {
-    pub const WHOLE: Allowance =
-        Allowance { work: REQUEST_WORK, inflatable: None, granted: None, inflated: 0 };
+    pub const WHOLE: Allowance = Allowance { work: REQUEST_WORK, granted: None, inflated: 0 };
 
     /// Checks a batch on the shard. Returns `None` if that takes too long.
     /// [`Allowance::settle`] must follow.
@@ -50,7 +44,7 @@ impl Allowance {
         if let Some(effort) = validate::effort(records, context.rules) {
             let least = (records.len() as u64 + SETUP_BYTES) * effort;
             let Some(work) = self.work.checked_sub(least) else { return Ok(None) };
-            let bytes = (work / effort).min(self.inflatable.as_ref().map_or(work, |it| it.get()));
+            let bytes = work / effort;
             self.work = work;
             self.granted = Some(Granted { effort, bytes });
             codecs.allow(bytes);
@@ -71,25 +65,7 @@ impl Allowance {
         let Some(Granted { effort, bytes }) = self.granted.take() else { return };
         let used = bytes - codecs.left();
         self.work -= used * effort;
-        self.count(used);
-    }
-
-    /// Adds bytes that were decompressed.
-    pub fn count(&mut self, inflated: u64) {
-        self.inflated += inflated;
-        if let Some(left) = &self.inflatable {
-            left.set(left.get().saturating_sub(inflated));
-        }
-    }
-
-    /// The allowance of a batch that waits. It shares the request's limit on decompressed bytes.
-    pub fn for_later(&mut self) -> Allowance {
-        Allowance { inflatable: Some(Rc::clone(self.inflatable())), ..Allowance::WHOLE }
-    }
-
-    /// The bytes that the request may still decompress.
-    pub fn inflatable(&mut self) -> &Rc<Cell<u64>> {
-        self.inflatable.get_or_insert_with(|| Rc::new((INFLATED_BYTES_MAX - self.inflated).into()))
+        self.inflated += used;
     }
 }
 

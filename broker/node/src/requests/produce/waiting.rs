@@ -18,11 +18,11 @@ use ringlog_partition::topics::Place;
 use ringlog_partition::validate;
 use ringlog_partition::validate::{BatchContext, ProduceError};
 use ringlog_wire::Uuid;
-use ringlog_wire::batch::Codecs;
+use ringlog_wire::batch::{Codecs, INFLATED_BYTES_MAX};
 use ringlog_wire::error::ErrorCode;
 
 use super::slow::{self, TURN_WORK};
-use super::{AppendParams, IncomingBatch, NotAppended, Produces, Stage};
+use super::{AppendParams, IncomingBatch, NotAppended, Produces, Stage, transient_wait};
 use crate::context::Context;
 use crate::memory::account::{Charge, Use};
 use crate::memory::congestion::Backlog;
@@ -126,7 +126,12 @@ impl Queues {
         }
         let Some(&topic_partition) = self.unchecked.front() else { return };
         let hosted = match cx.world.place(topic_partition) {
-            Some(Place::Leader(log_key)) => cx.logs.get(log_key),
+            // A converted batch may be far larger, so none is made while its log cannot take it.
+            Some(Place::Leader(log_key))
+                if transient_wait(cx, log_key, Stage::Received, 0).is_none() =>
+            {
+                cx.logs.get(log_key)
+            }
             _ => None,
         };
         let Some(rules) = hosted.map(|it| it.partition.rules) else {
@@ -140,27 +145,21 @@ impl Queues {
         }
         self.is_checking = true;
         self.unchecked.pop_front();
-        let first = &mut self
-            .by_partition
-            .get_mut(&topic_partition)
-            .expect("an unchecked partition has a queue")
-            .others[0];
+        let first = &self.by_partition[&topic_partition].others[0];
         let records = first.records.clone();
         let now_ms = cx.core.wall_ms();
         let AppendParams { version: produce_version, problems_left: problems_max, .. } =
             first.params;
-        let allowed = first.params.allowance.inflatable().get();
         cx.spawn_unordered(move || {
             let context = BatchContext { rules: &rules, produce_version, now_ms, problems_max };
             let mut codecs = Codecs::new();
-            codecs.allow(allowed);
+            if rules.compacted {
+                // The cleaner holds a whole decompressed batch in memory.
+                codecs.allow(INFLATED_BYTES_MAX);
+            }
             let checked = validate::check(Some(&records), context, &mut codecs);
             let stored = checked.map(|batch| slow::copy(&batch));
-            Completion::BatchChecked(CheckedBatch {
-                topic_partition,
-                stored,
-                inflated: allowed - codecs.left(),
-            })
+            Completion::BatchChecked(CheckedBatch { topic_partition, stored })
         });
     }
 }
@@ -314,7 +313,7 @@ impl Produces {
 
     /// Takes a helper's verdict on a batch. Its queue goes on at the end of the turn.
     pub fn batch_checked(&mut self, cx: &mut Context<'_>, checked: CheckedBatch) {
-        let CheckedBatch { topic_partition, stored, inflated } = checked;
+        let CheckedBatch { topic_partition, stored } = checked;
         cx.shared.pressure.checks.fetch_sub(1, Relaxed);
         self.queues.is_checking = false;
         self.queues.blocked.push_front(topic_partition);
@@ -322,14 +321,20 @@ impl Produces {
             self.queues.by_partition.get_mut(&topic_partition).expect("the batch has waited");
         queue.moved_at = cx.core.now();
         let mut held = queue.others.pop_front().expect("the batch has waited");
-        held.params.allowance.count(inflated);
         match stored {
             Ok(stored) => {
                 held.records = stored.into();
                 held.incoming.stage = Stage::Checked;
                 queue.others.push_front(held);
             }
-            Err(refusal) => self.finish(cx, held, Err(refusal)),
+            Err(refusal) => {
+                if refusal.is_over_allowance() {
+                    let name = name_of(cx, topic_partition);
+                    let what = format_args!("a batch for {name} that decompresses to too much");
+                    cx.refused(Lack::FixedLimit, Fault::Client, &what);
+                }
+                self.finish(cx, held, Err(refusal));
+            }
         }
     }
 
