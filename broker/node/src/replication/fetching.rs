@@ -24,15 +24,15 @@ use ringlog_wire::api::list_offsets::{
     ListOffsetsTopic,
 };
 
-use super::followed::{Followed, Records, partition_bytes_max, window_bytes};
+use super::followed::{Followed, Question, Records, partition_bytes_max, window_bytes};
 use crate::context::Context;
 
 /// The state of fetching from one leader.
 #[derive(Default)]
 pub struct Fetching {
     session: FollowerSession,
-    /// Partitions that got OFFSET_OUT_OF_RANGE, each with its fetch position and the offset to look
-    /// up on the leader (earliest or latest).
+    /// Partitions that got OFFSET_OUT_OF_RANGE or have a [`Question::LogStart`], each with its
+    /// fetch position and the offset to look up on the leader (earliest or latest).
     lookups: BTreeMap<TopicPartition, (FetchPosition, i64)>,
     /// The partitions whose writes the next fetch waits for, until `writes_until`. Partitions that
     /// are still writing then are left out of the fetch.
@@ -81,10 +81,18 @@ impl Fetching {
         followed: &mut Followed,
         broker_epoch: i64,
     ) {
-        let due = followed.schedule.take_due().into_iter();
-        let changes = due
-            .map(|topic_partition| (topic_partition, followed.position(cx, topic_partition)))
-            .collect();
+        let mut changes = Vec::new();
+        for topic_partition in followed.schedule.take_due() {
+            let position = match followed.question(cx, topic_partition) {
+                Some(Question::Records(position)) => Some(position),
+                Some(Question::LogStart(end)) => {
+                    self.lookups.insert(topic_partition, (end, EARLIEST));
+                    None
+                }
+                None => None,
+            };
+            changes.push((topic_partition, position));
+        }
         let settings = &cx.shared.cluster.settings;
         let now = cx.core.now();
         let resumes_in = followed.schedule.resume_at().map_or(Duration::MAX, |at| at - now);
@@ -99,7 +107,11 @@ impl Fetching {
         self.writing.clear();
         self.writes_until = None;
         if self.session.is_empty() {
-            return self.reset(followed);
+            drop(self.session.reset());
+            if !self.lookups.is_empty() {
+                self.send_lookups(cx, link);
+            }
+            return;
         }
         self.arriving = ArrivingResponse::default();
         link.send(cx.core, &fetch::API, settings.socket_timeout, |_| request);
@@ -107,8 +119,8 @@ impl Fetching {
 
     /// Gives the session up, and makes its partitions due.
     pub fn reset(&mut self, followed: &mut Followed) {
-        self.lookups.clear();
-        for topic_partition in self.session.reset() {
+        let lookups = std::mem::take(&mut self.lookups);
+        for topic_partition in self.session.reset().chain(lookups.into_keys()) {
             followed.schedule.revisit(topic_partition);
         }
     }
@@ -256,12 +268,19 @@ impl Fetching {
         for (topic_partition, (position, wanted)) in std::mem::take(&mut self.lookups) {
             let replica =
                 followed.replica(cx, topic_partition).filter(|(_, it)| it.is_at(position));
-            let Some((_, partition)) = replica else { continue };
+            let Some((_, partition)) = replica else {
+                followed.schedule.revisit(topic_partition);
+                continue;
+            };
             let topic = response.topics.iter().filter(|it| it.name == *partition.topic.name);
             let found = topic
                 .flat_map(|it| &it.partitions)
                 .find(|it| it.partition_index == topic_partition.index);
             let found = found.filter(|it| it.error_code.is_none()).map(|it| it.offset);
+            if followed.wants_log_start(topic_partition) {
+                followed.found_log_start(cx, topic_partition, found);
+                continue;
+            }
             let is_truncating = found.and_then(|offset| {
                 followed.update(cx, topic_partition, |it| match wanted {
                     EARLIEST => it.truncate_to_leaders_start(position, offset),

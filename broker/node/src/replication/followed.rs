@@ -1,8 +1,9 @@
 //! The replicas that follow one leader. Both transports apply the leader's answers through this
 //! file (`broker/KRAFT.md` D1, D2).
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringlog_metadata::cluster::throttle;
 use ringlog_metadata::cluster::throttle::Side;
@@ -29,6 +30,9 @@ const FAILURES_LOGGED: u32 = 10;
 /// yet. Fewer bytes are cheaper to copy than to receive separately.
 const LANDING_BYTES_MIN: usize = 32 << 10;
 
+/// How long a batch is not asked for again if it was too large for the memory.
+const OVERSIZED_PAUSE: Duration = Duration::from_secs(10);
+
 const BLOCKS_PER_CHUNK: i32 = (CHUNK_BYTES_MAX as u64 / BLOCK_BYTES) as i32;
 
 /// A partition's records, in a receive buffer or in a chunk of their own.
@@ -51,6 +55,24 @@ pub struct Followed {
     /// The leader's node id.
     pub leader: i32,
     pub schedule: Schedule,
+    refusals: BTreeMap<TopicPartition, Refusal>,
+}
+
+/// The leader has records after `position`, which this broker could not store.
+struct Refusal {
+    position: FetchPosition,
+    why: &'static str,
+    /// The earliest time to ask for them again.
+    retry_at: Instant,
+}
+
+/// What to ask the leader about a partition.
+pub enum Question {
+    /// The records after this position.
+    Records(FetchPosition),
+    /// Only its log start offset, because the records after this position cannot be stored now.
+    /// DeleteRecords can so still free a full disk.
+    LogStart(FetchPosition),
 }
 
 /// The most bytes of records that may be on their way from one leader.
@@ -76,6 +98,10 @@ pub fn throttled_rate(cx: &Context<'_>, topic_partition: TopicPartition) -> Opti
 }
 
 impl Followed {
+    pub fn new(leader: i32) -> Followed {
+        Followed { leader, schedule: Schedule::default(), refusals: BTreeMap::new() }
+    }
+
     /// The open replica of a partition with the key of its log, if it follows this leader.
     pub fn replica<'a>(
         &self,
@@ -111,13 +137,14 @@ impl Followed {
             && !self.schedule.is_delayed(topic_partition)
     }
 
-    /// The position at which to ask for a partition now, or `None` to leave the partition out.
-    pub fn position(
+    /// What to ask about a partition now, or `None` to leave the partition out.
+    pub fn question(
         &mut self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         topic_partition: TopicPartition,
-    ) -> Option<FetchPosition> {
-        let Some((_, partition)) = self.replica(cx, topic_partition) else {
+    ) -> Option<Question> {
+        let Some((log_key, partition)) = self.replica(cx, topic_partition) else {
+            self.refusals.remove(&topic_partition);
             self.schedule.clear_failures(topic_partition);
             return None;
         };
@@ -131,7 +158,43 @@ impl Followed {
             self.delay(cx, topic_partition, backoff(2));
             return None;
         };
-        Some(self.schedule.position(topic_partition, end))
+        // The leader has to learn of a new position, such as a new log start offset.
+        if let Some(refusal) = self.refusals.get(&topic_partition)
+            && refusal.position == end
+            && (cx.core.now() < refusal.retry_at || charge_disk(cx, log_key, 0).is_err())
+        {
+            return Some(Question::LogStart(end));
+        }
+        self.refusals.remove(&topic_partition);
+        Some(Question::Records(self.schedule.position(topic_partition, end)))
+    }
+
+    /// Whether the question about a partition is [`Question::LogStart`].
+    pub fn wants_log_start(&self, topic_partition: TopicPartition) -> bool {
+        self.refusals.contains_key(&topic_partition)
+    }
+
+    /// Takes the answer to [`Question::LogStart`], which is `None` after an error.
+    pub fn found_log_start(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic_partition: TopicPartition,
+        log_start: Option<i64>,
+    ) {
+        let Some(&Refusal { position, why, .. }) = self.refusals.get(&topic_partition) else {
+            return;
+        };
+        if let Some(log_start) = log_start
+            && self.is_at(cx, topic_partition, position)
+        {
+            self.update(cx, topic_partition, |it| it.leader_starts_at(position, log_start));
+        }
+        self.fail(cx, topic_partition, &why);
+    }
+
+    fn refuse(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, refusal: Refusal) {
+        self.fail(cx, topic_partition, &refusal.why);
+        self.refusals.insert(topic_partition, refusal);
     }
 
     fn delay(&mut self, cx: &Context<'_>, topic_partition: TopicPartition, pause: Duration) {
@@ -225,24 +288,10 @@ impl Followed {
         position: FetchPosition,
         records: Records<'_>,
     ) -> Option<FetchPosition> {
-        let (log_key, partition) = self.replica(cx, topic_partition)?;
-        // As on a leader, the coordinators write until the disk is really full.
-        let is_internal = names::is_internal(&partition.topic.name);
-        let log_dir = cx.log_dir(log_key);
-        let account = &mut cx.disk.dirs[cx.logs.dir_of(log_key)].space;
-        if log_dir.is_down() {
-            self.fail(cx, topic_partition, &"the disk hangs or fails");
+        let (log_key, _) = self.replica(cx, topic_partition)?;
+        if let Err(why) = charge_disk(cx, log_key, records.bytes().len() as u64) {
+            self.refuse(cx, topic_partition, Refusal { position, why, retry_at: cx.core.now() });
             return None;
-        }
-        if !is_internal {
-            let bytes = records.bytes().len() as u64;
-            if !account.admit(&log_dir.space, bytes) {
-                cx.emit(Event::NoSpaceToFollow(topic_partition));
-                self.fail(cx, topic_partition, &"the disk is nearly full");
-                return None;
-            }
-            // An append that fails may still have taken some of the batches.
-            account.appended(bytes);
         }
         let exceeds_memory = records.bytes().len() > cx.shared.config.pool_capacity() / 2;
         let error = match append(cx, log_key, position, records) {
@@ -257,11 +306,11 @@ impl Followed {
         }
         match error {
             _ if self.update(cx, topic_partition, |it| it.truncate_for(&error)) == Some(true) => {}
-            FollowerError::Append(AppendError::NoMemory) if exceeds_memory => self.fail(
-                cx,
-                topic_partition,
-                &"a batch is too large for this shard's memory: raise --memory",
-            ),
+            FollowerError::Append(AppendError::NoMemory) if exceeds_memory => {
+                let why = "a batch is too large for this shard's memory: raise --memory";
+                let retry_at = cx.core.now() + OVERSIZED_PAUSE;
+                self.refuse(cx, topic_partition, Refusal { position, why, retry_at });
+            }
             FollowerError::Append(AppendError::NoMemory) => {
                 self.delay(cx, topic_partition, backoff(0))
             }
@@ -270,6 +319,26 @@ impl Followed {
         }
         None
     }
+}
+
+/// Charges `bytes` to the disk of a log, or says why that disk takes no records.
+fn charge_disk(cx: &mut Context<'_>, log_key: LogKey, bytes: u64) -> Result<(), &'static str> {
+    let hosted = cx.logs.get(log_key).expect("the replica is open");
+    let log_dir = &cx.shared.dirs.open[hosted.dir];
+    if log_dir.is_down() {
+        return Err("the disk hangs or fails");
+    }
+    // As on a leader, the coordinators write until the disk is really full.
+    if !names::is_internal(&hosted.partition.topic.name) {
+        let account = &mut cx.disk.dirs[hosted.dir].space;
+        if !account.admit(&log_dir.space, bytes) {
+            cx.emit(Event::NoSpaceToFollow(hosted.topic_partition));
+            return Err("the disk is nearly full");
+        }
+        // An append that fails may still have taken some of the batches.
+        account.appended(bytes);
+    }
+    Ok(())
 }
 
 fn append(

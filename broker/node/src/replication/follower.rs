@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use ringlog_metadata::TopicPartition;
 use ringlog_net::link::Link;
-use ringlog_partition::replica::schedule::Schedule;
 use ringlog_shard::buf::Landing;
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::link;
@@ -27,7 +26,7 @@ pub struct Follower {
 
 impl Follower {
     pub fn new(link: Link, leader: i32) -> Follower {
-        let followed = Followed { leader, schedule: Schedule::default() };
+        let followed = Followed::new(leader);
         Follower { link, followed, fetching: Fetching::default(), receiving: None }
     }
 

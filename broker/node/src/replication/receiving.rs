@@ -16,7 +16,9 @@ use ringlog_wire::link::{
     self, ENTRIES_MAX, LinkError, Push, PushDecoder, Report, StreamId, Terms,
 };
 
-use super::followed::{Followed, Records, partition_bytes_max, throttled_rate, window_bytes};
+use super::followed::{
+    Followed, Question, Records, partition_bytes_max, throttled_rate, window_bytes,
+};
 use crate::context::Context;
 use crate::context::prefetch::{self, Appends};
 
@@ -97,9 +99,16 @@ impl Receiving {
             }
         }
         for topic_partition in followed.schedule.take_due() {
-            let Some(position) = followed.position(cx, topic_partition) else {
-                self.receiver.stop(topic_partition);
-                continue;
+            let position = match followed.question(cx, topic_partition) {
+                Some(Question::Records(position)) => position,
+                // The leader refuses this offset, and its refusal has the log start offset.
+                Some(Question::LogStart(end)) => {
+                    FetchPosition { offset: -1, last_epoch: -1, ..end }
+                }
+                None => {
+                    self.receiver.stop(topic_partition);
+                    continue;
+                }
             };
             self.receiver.start(
                 topic_partition,
@@ -262,6 +271,15 @@ impl Receiving {
             self.arriving = Some(Arriving { stream, bytes: bytes as usize, headers_crc });
         }
         let topic_partition = TopicPartition::from(stream);
+        if let Push::Refused { error_code, log_start, .. } = push
+            && self.receiver.position(stream).is_some()
+            && followed.wants_log_start(topic_partition)
+        {
+            let is_answer = error_code == ErrorCode::OffsetOutOfRange.code();
+            followed.found_log_start(cx, topic_partition, is_answer.then_some(log_start));
+            self.receiver.stop(topic_partition);
+            return Ok(());
+        }
         let Some(position) = self.position(cx, followed, stream) else { return Ok(()) };
         match push {
             Push::Records { from, .. } if from != position.offset => {

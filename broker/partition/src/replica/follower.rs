@@ -189,6 +189,17 @@ impl<M: Memory> Partition<M> {
         }
     }
 
+    /// Takes the leader's log start offset alone, after the leader has accepted `position`.
+    pub fn leader_starts_at(&mut self, position: FetchPosition, log_start: i64) {
+        if !self.truncate_to_leaders_start(position, log_start)
+            && let State::Follower(follower) = &self.state
+        {
+            // A leader deletes only committed records.
+            let high_watermark = follower.leader_high_watermark.max(log_start);
+            self.leader_answered(position, high_watermark, log_start);
+        }
+    }
+
     /// Appends the batches that answer the fetch at `position`. The last one may be cut short.
     ///
     /// # Errors

@@ -233,3 +233,37 @@ fn a_follower_copies_a_batch_that_is_larger_than_segment_bytes() {
         assert!(story.consume("orders", 0).await == ["first", &large, "last"]);
     });
 }
+
+#[test]
+fn a_follower_with_a_full_disk_downloads_nothing_and_still_deletes_records() {
+    for transport in [None, Some(ringlog_config::Replication::Fetch)] {
+        tell(Setup { shards: 1, ..Setup::DEFAULT }, async move |story| {
+            story.stop(3).await;
+            story.broker(3).flags.borrow_mut().replication = transport;
+            story.start(3).await;
+            story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
+            story.produce("orders", "first").await;
+            story.produce("orders", "second").await;
+            story.broker(3).machine.fill_disk(10 << 20, seconds(30));
+            story.wait_for_isr("orders", &[1, 2]).await;
+            for value in ["third", "fourth"] {
+                story.produce("orders", value).await;
+            }
+            // The first offset lies within the follower's log, and the second beyond its end.
+            for log_start in [1, 3] {
+                assert_eq!(story.connect(1).delete_records("orders", 0, log_start).await, Ok(()));
+                sim::sleep(seconds(1)).await;
+                let sent = async || {
+                    story
+                        .metric(1, "kafka_server_brokertopicmetrics_replicationbytesout_total")
+                        .await
+                };
+                let before = sent().await;
+                sim::sleep(seconds(4)).await;
+                assert_eq!(sent().await, before, "{transport:?}");
+            }
+            story.wait_for_isr("orders", &[1, 2, 3]).await;
+            assert_eq!(story.stored(3, "orders-0"), ["fourth"]);
+        });
+    }
+}
