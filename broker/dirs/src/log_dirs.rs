@@ -10,11 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
+use ringlog_metadata::cluster::balance::FREE_SHARE_MIN;
 use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_metadata::cluster::throttle::Throttle;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metrics::snapshot::LogDirFigures;
-use ringlog_partition::datadir::homes::Homes;
+use ringlog_partition::datadir::homes::{Candidate, Homes};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::Uuid;
@@ -196,7 +197,13 @@ impl LogDirs {
         let usable = DirIndex::enumerate(&self.open).filter(|(_, dir)| dir.takes_logs());
         let usable: Vec<_> = usable.map(|(at, dir)| (drawbacks(dir), at)).collect();
         let fewest = usable.iter().min()?.0;
-        let best: Vec<_> = usable.iter().filter(|it| it.0 == fewest).map(|it| it.1).collect();
+        let candidate = |dir: DirIndex| {
+            let space = self.open[dir].space.figures();
+            let kept_bytes = (FREE_SHARE_MIN * space.total_bytes as f64) as u64;
+            Candidate { dir, room_bytes: space.free_bytes.saturating_sub(kept_bytes) }
+        };
+        let best: Vec<_> =
+            usable.iter().filter(|it| it.0 == fewest).map(|it| candidate(it.1)).collect();
         let topic = sources.image.topic(topic_partition.topic).map_or("", |it| &it.name);
         self.homes().choose(topic_partition, topic, shard, &best)
     }

@@ -17,7 +17,7 @@ use ringlog_metrics::snapshot::SpaceFigures;
 use ringlog_partition::datadir::{RESERVE, SPARE};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::space::Usage;
-use ringlog_shard::fs::{DataDir, OpenMode};
+use ringlog_shard::fs::{DataDir, OpenMode, Space};
 
 /// Bytes that a shard charges ahead, so that small batches do not touch the shared counter.
 const CREDIT_BYTES: u64 = 64 << 10;
@@ -43,16 +43,18 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    /// A volume that admits nothing until it is measured.
+    /// A volume that admits nothing until it is measured; blocks.
     pub fn new(data: DataDir) -> DiskSpace {
+        // A start places replicas by these figures before the first measurement.
+        let space = data.space().unwrap_or(Space { total: 0, usable: 0 });
         DiskSpace {
             data,
             charged: AtomicU64::new(0),
             settled: AtomicU64::new(0),
             limit: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
-            free: AtomicU64::new(0),
-            total: AtomicU64::new(0),
+            free: AtomicU64::new(space.usable),
+            total: AtomicU64::new(space.total),
             reserved: AtomicU64::new(0),
             resizing: Mutex::new(()),
         }

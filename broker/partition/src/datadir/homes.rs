@@ -11,6 +11,18 @@ use ringlog_metadata::TopicPartition;
 /// names, and this many take at most 8 MB.
 const PREFERRED_MAX: usize = 20_000;
 
+/// Directories count as equal if each has this share of the room of the roomiest one.
+const SIMILAR_ROOM: f64 = 0.9;
+
+/// A directory that can take a new replica.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate {
+    /// The directory.
+    pub dir: DirIndex,
+    /// The bytes that it can still take.
+    pub room_bytes: u64,
+}
+
 /// How much a log has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
@@ -60,6 +72,8 @@ pub struct Homes {
     homes: BTreeMap<TopicPartition, Home>,
     /// The number of logs, by directory and by shard.
     counts: Vec<Vec<usize>>,
+    /// By directory: its share of the new replicas so far, minus those that it has got.
+    credits: Vec<f64>,
     /// The directories that were asked for before their replicas came to this broker, by topic
     /// name and index. The topic need not exist yet.
     preferred: BTreeMap<(String, i32), DirIndex>,
@@ -73,6 +87,7 @@ impl Homes {
         Homes {
             homes: BTreeMap::new(),
             counts: vec![vec![0; shards]; dirs],
+            credits: vec![0.0; dirs],
             preferred: BTreeMap::new(),
             requests: 0,
         }
@@ -101,23 +116,45 @@ impl Homes {
         assert!(earlier.is_none(), "a replica has one home");
     }
 
-    /// Gives a new replica one of the `candidates`, if there are any. As in Kafka, that is the one
-    /// that was asked for, or the one with the fewest logs. Of those, it is the one that the
-    /// replica's shard uses least, so that every shard uses every disk.
+    /// Gives a new replica one of the `candidates`, if there are any. That is the one that was
+    /// asked for, or else the one whose turn it is by its room. If all have similar room, it is the
+    /// one with the fewest logs, as in Kafka. Of those, it is the one that the replica's shard uses
+    /// least, so that every shard uses every disk.
     pub fn choose(
         &mut self,
         topic_partition: TopicPartition,
         topic: &str,
         shard: ShardId,
-        candidates: &[DirIndex],
+        candidates: &[Candidate],
     ) -> Option<DirIndex> {
         let name = (topic.to_string(), topic_partition.index);
         let preferred = self.preferred.get(&name).copied();
-        let rank =
-            |&dir: &DirIndex| (preferred != Some(dir), self.count(dir), self.counts[dir][shard]);
-        let dir = candidates.iter().copied().min_by_key(rank)?;
+        let dirs = || candidates.iter().map(|it| it.dir);
+        let dir = dirs()
+            .find(|dir| preferred == Some(*dir))
+            .or_else(|| self.next_by_room(candidates))
+            .or_else(|| dirs().min_by_key(|&dir| (self.count(dir), self.counts[dir][shard])))?;
         self.preferred.remove(&name);
         self.insert(topic_partition, dir, shard);
+        Some(dir)
+    }
+
+    /// A weighted round robin, so that the directories fill up at the same time. The roomiest one
+    /// cannot simply be taken, because many replicas arrive before the first has any bytes. Returns
+    /// `None` if all have similar room.
+    fn next_by_room(&mut self, candidates: &[Candidate]) -> Option<DirIndex> {
+        let rooms = || candidates.iter().map(|it| it.room_bytes as f64);
+        if rooms().reduce(f64::min)? >= SIMILAR_ROOM * rooms().reduce(f64::max)? {
+            return None;
+        }
+        let total: f64 = rooms().sum();
+        for it in candidates {
+            self.credits[it.dir] += it.room_bytes as f64 / total;
+        }
+        let with_room = candidates.iter().filter(|it| it.room_bytes > 0).map(|it| it.dir);
+        let dir =
+            with_room.max_by(|&one, &other| self.credits[one].total_cmp(&self.credits[other]))?;
+        self.credits[dir] -= 1.0;
         Some(dir)
     }
 
@@ -178,11 +215,29 @@ mod tests {
         TopicPartition { topic: Uuid::ZERO, index }
     }
 
+    fn equal(dir: u16) -> Candidate {
+        Candidate { dir: DirIndex(dir), room_bytes: 1000 - u64::from(dir) }
+    }
+
+    #[test]
+    fn new_replicas_are_spread_by_room_whatever_the_directories_have() {
+        let mut homes = Homes::new(3, 1);
+        for index in 100..200 {
+            homes.insert(partition(index), DirIndex(1), ShardId::FIRST);
+        }
+        let candidates = [(0, 100), (1, 400), (2, 0)]
+            .map(|(dir, room_bytes)| Candidate { dir: DirIndex(dir), room_bytes });
+        for index in 0..20 {
+            homes.choose(partition(index), "t", ShardId::FIRST, &candidates);
+        }
+        assert_eq!(homes.counts, [[4], [116], [0]]);
+    }
+
     #[test]
     fn every_shard_uses_every_directory() {
         let mut homes = Homes::new(2, 2);
         for index in 0..40 {
-            homes.choose(partition(index), "t", ShardId(index as u16 % 2), &[0, 1].map(DirIndex));
+            homes.choose(partition(index), "t", ShardId(index as u16 % 2), &[0, 1].map(equal));
         }
         assert_eq!(homes.counts, [[10, 10], [10, 10]]);
     }
@@ -194,16 +249,16 @@ mod tests {
             homes.prefer("t", index, DirIndex(2));
         }
         assert_eq!(
-            homes.choose(partition(0), "t", ShardId::FIRST, &[0, 1, 2].map(DirIndex)),
+            homes.choose(partition(0), "t", ShardId::FIRST, &[0, 1, 2].map(equal)),
             Some(DirIndex(2))
         );
         assert_eq!(homes.choose(partition(1), "t", ShardId::FIRST, &[]), None);
         assert_eq!(
-            homes.choose(partition(1), "t", ShardId::FIRST, &[0, 1, 2].map(DirIndex)),
+            homes.choose(partition(1), "t", ShardId::FIRST, &[0, 1, 2].map(equal)),
             Some(DirIndex(2))
         );
         assert_eq!(
-            homes.choose(partition(2), "t", ShardId::FIRST, &[1].map(DirIndex)),
+            homes.choose(partition(2), "t", ShardId::FIRST, &[1].map(equal)),
             Some(DirIndex(1))
         );
     }

@@ -184,6 +184,21 @@ fn a_full_disk_refuses_only_its_own_producers() {
 }
 
 #[test]
+fn new_replicas_go_to_the_disks_in_proportion_to_their_room() {
+    tell_with_own(ALONE, async |story| {
+        // Each disk has 1,024 GiB, of which a tenth is to stay free.
+        for (disk, room_gib) in [(0, 100), (1, 400), (2, 0)] {
+            story.broker(1).machine.disk(disk).fill((102 + room_gib) << 30, seconds(60));
+        }
+        sim::sleep(seconds(2)).await;
+        story.create_topic("orders", 20, &[1], &[]).await;
+        story.produce("orders", "first").await;
+        let count = |disk| story.directories(1, "orders").iter().filter(|it| it.0 == disk).count();
+        assert_eq!([0, 1, 2].map(count), [4, 16, 0]);
+    });
+}
+
+#[test]
 fn a_replica_that_returns_to_another_disk_is_not_taken_for_one_moved_by_hand() {
     tell_with_own(CLUSTER, async |story| {
         story.create_on("orders", &[1, 2, 3], 1).await;
