@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_client::requests;
 use ringlog_testkit::http;
-use ringlog_testkit::process::run;
+use ringlog_testkit::process::{Signal, run};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorResponse, KEY_GROUP};
 use ringlog_wire::api::offset_commit::{self, OffsetCommitRequest, OffsetCommitResponse};
@@ -181,6 +181,49 @@ fn a_dead_disk_makes_an_idle_single_node_unhealthy() {
     wait_until("health", || broker.get("/health").0 == 200);
     mount.shut_down();
     wait_until("the problem", || broker.get("/health").1.contains("disk answers with errors"));
+}
+
+#[test]
+#[ignore = "needs root and a loop device"]
+fn a_log_that_is_linked_to_another_volume_survives_a_power_cut_after_a_stop_or_a_recovery() {
+    let own = Mount::new(4096, &[]);
+    let other = Mount::new(256, &[]);
+    let flags = "--shards 1 --memory 64M --durability synced --set log.retention.ms=-1";
+    let data = own.at.join("data");
+    let mut broker = Launch { flags, data: Some(data.clone()), ..Launch::default() }.start();
+    let topic = broker.client().create("linked", 1);
+    broker.client().append(&topic, 0, batch(&[&small(0)]));
+    broker.stop(Signal::TERM);
+    let link = data.join("linked-0");
+    run("mv", [&link.display().to_string(), &other.at.display().to_string()]).unwrap();
+    std::os::unix::fs::symlink(other.at.join("linked-0"), link).unwrap();
+    other.remount();
+    broker.start_again();
+    for (signal, end) in [(Signal::TERM, 11), (Signal::KILL, 21)] {
+        for n in end - 10..end {
+            assert_eq!(broker.client().append(&topic, 0, batch(&[&small(n)])), n);
+        }
+        if signal == Signal::KILL {
+            // The recovery removes the journal.
+            broker.restart(signal);
+        }
+        broker.stop(signal);
+        other.shut_down();
+        other.remount();
+        broker.start_again();
+        assert_eq!(check_prefix(&mut broker.client(), &topic), end, "{signal:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs root and a loop device"]
+fn a_volume_counts_the_writes_of_its_device() {
+    let mount = Mount::new(64, &[]);
+    let data = ringlog_shard::fs::DataDir::create(&mount.at).unwrap();
+    let volume = data.volume().unwrap();
+    let before = volume.completed_writes().expect("it has a block device");
+    data.replace("file", b"flushed").unwrap();
+    assert!(volume.completed_writes() > Some(before));
 }
 
 #[test]

@@ -5,7 +5,8 @@
 //! segment and directory, both here and when the logs are opened. The journals are removed only
 //! after it, so a power cut before it leads to the same replay. If that flush fails, it does not
 //! say which file has lost writes. The replay is then repeated with a flush of each file, as it is
-//! done from the beginning on a system whose flush of a volume is not reliable.
+//! done from the beginning on a system whose flush of a volume is not reliable, and for a log that
+//! is linked to another volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use ringlog_dirs::blocking::{BlockingDisk, partition_dir};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_partition::datadir::Root;
-use ringlog_shard::fs::{DataDir, File, OpenMode};
+use ringlog_shard::fs::{DataDir, File, OpenMode, Volume};
 use ringlog_shard::threads;
 use ringlog_storage::DiskError;
 use ringlog_storage::journal::{
@@ -148,8 +149,8 @@ pub(super) struct Replayed {
     /// Whether flushed records are missing. A power cut explains a torn last frame, and any loss in
     /// a journal that is never flushed.
     pub is_damaged: bool,
-    /// Whether all files and directories of the logs are known to be durable.
-    pub is_flushed: bool,
+    /// The directory's volume, if all files and directories on it are known to be durable.
+    pub flushed_volume: Option<Arc<Volume>>,
 }
 
 impl Replayed {
@@ -188,6 +189,7 @@ fn restore(
     flush: Flush,
 ) -> anyhow::Result<Replayed> {
     let data = &dir.data;
+    let volume = &dir.volume;
     let files = find(data)?;
     let mut replayed = Replayed::default();
     let dirs = found.partitions.iter().filter_map(|it| Some(((*ids.get(&it.0)?, it.2), it)));
@@ -216,6 +218,7 @@ fn restore(
         let restored = threads::map(DISK_THREADS, work, |(log, (dir, topic, index))| {
             let flushed = root.recovery_points.offsets.get(&(topic.clone(), *index)).unwrap_or(&0);
             let disk = &mut BlockingDisk(data.clone());
+            let flush = if volume.contains(dir) { flush } else { Flush::EachFile };
             (log, dir, journal::restore(disk, dir.as_ref(), *flushed, logs[&log].clone(), flush))
         });
         let written = restored.into_iter().map(|((topic, index), dir, result)| {
@@ -240,7 +243,9 @@ fn restore_durably(
     if has_crashed && dir.volume.is_sync_reliable() {
         let replayed = restore(dir, root, listing, replicas, Flush::Volume)?;
         match dir.volume.sync() {
-            Ok(()) => return Ok(Replayed { is_flushed: true, ..replayed }),
+            Ok(()) => {
+                return Ok(Replayed { flushed_volume: Some(Arc::clone(&dir.volume)), ..replayed });
+            }
             Err(error) => {
                 let what = "the volume cannot be flushed, so each log is flushed: check the disk";
                 tracing::error!(dir = dir.path, %error, "{what}");

@@ -512,7 +512,7 @@ fn open_log(
     let id = live.topic_id;
     let has_copies =
         live.exists && image.partition(id, live.partition).is_some_and(|it| it.replicas.len() > 1);
-    disk.is_flushed = replayed.is_flushed;
+    disk.is_flushed = replayed.flushed_volume.as_ref().is_some_and(|it| it.contains(&live.dir));
     let open = || open_at_start(disk, &live.dir, log_config, hint, id, look_back, has_copies);
     let topic_partition = TopicPartition { topic: id, index: live.partition };
     let leftover = replayed.stranded.get(&(id, live.partition)).cloned();

@@ -50,8 +50,9 @@ pub struct Space {
 pub struct Volume {
     /// `None` in a simulation.
     dir: Option<fs::File>,
-    #[cfg(feature = "sim")]
     path: PathBuf,
+    /// The file system's device number.
+    device: u64,
     /// A flush has failed.
     failed: Mutex<bool>,
 }
@@ -67,6 +68,30 @@ impl Volume {
         !has_failed
             && version.ge(SYNCFS_KERNEL_MIN)
             && self.dir.as_ref().is_some_and(probe::is_on_local_disk)
+    }
+
+    /// Whether the subdirectory `dir` and its files are known to lie on this volume. A link or a
+    /// mount can lead to another one, which [`Volume::sync`] does not flush.
+    pub fn contains(&self, dir: impl AsRef<Path>) -> bool {
+        simulated!(true);
+        let dir = self.path.join(dir);
+        let is_here = |path: &Path| fs::metadata(path).is_ok_and(|it| it.dev() == self.device);
+        let is_entry_here = |entry: fs::DirEntry| {
+            entry.file_type().is_ok_and(|it| !it.is_symlink()) || is_here(&entry.path())
+        };
+        is_here(&dir)
+            && fs::read_dir(dir).is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_entry_here)))
+    }
+
+    /// How many writes the volume's block device has completed for all processes, if it has such a
+    /// device. This does not wait for the disk.
+    pub fn completed_writes(&self) -> Option<u64> {
+        simulated!(None);
+        let major = rustix::fs::major(self.device);
+        let minor = rustix::fs::minor(self.device);
+        let counts = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
+        // The first 4 numbers describe the reads.
+        counts.split_whitespace().nth(4)?.parse().ok()
     }
 
     /// Makes all earlier writes to the volume durable, including those of other processes.
@@ -139,14 +164,12 @@ impl DataDir {
     /// # Errors
     /// The OS error.
     pub fn volume(&self) -> io::Result<Volume> {
-        let volume = |dir| Volume {
-            dir,
-            #[cfg(feature = "sim")]
-            path: self.0.clone(),
-            failed: Mutex::new(false),
-        };
-        simulated!(Ok(volume(None)));
-        Ok(volume(Some(fs::File::open(&self.0)?)))
+        let volume =
+            |dir, device| Volume { dir, device, path: self.0.clone(), failed: Mutex::new(false) };
+        simulated!(Ok(volume(None, 0)));
+        let dir = fs::File::open(&self.0)?;
+        let device = dir.metadata()?.dev();
+        Ok(volume(Some(dir), device))
     }
 
     /// Whether both are the same directory, also if they were reached through a link or a mount.

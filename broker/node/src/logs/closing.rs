@@ -6,6 +6,8 @@
 //! 3. Put the producer snapshots in place. Recovery starts from them, and trusts the files of 2.
 //! 4. Remove the old snapshots. They are still valid if a power cut brings them back.
 //!
+//! A log that is linked to another volume takes no part in this, and flushes each of its files.
+//!
 //! The journals are removed, and the recovery points move, only afterwards. So a power cut at any
 //! point leads to a replay, and to a scan from the old recovery point.
 //!
@@ -22,7 +24,7 @@ use std::path::{Path, PathBuf};
 use ringlog_dirs::blocking::{BlockingDisk, disk_error, partition_dir};
 use ringlog_dirs::log_dirs::{LogDir, LogDirs};
 use ringlog_partition::datadir::PartitionEnd;
-use ringlog_shard::fs::{DataDir, REPLACEMENT_SUFFIX};
+use ringlog_shard::fs::{DataDir, REPLACEMENT_SUFFIX, Volume};
 use ringlog_shard::threads;
 use ringlog_storage::index::TIME_ENTRY_BYTES;
 use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind};
@@ -46,7 +48,7 @@ type Step = fn(&mut ClosingDisk) -> Result<(), DiskError>;
 /// The disk through which one log is closed. It leaves a part of the work to the [`STEPS`].
 struct ClosingDisk {
     disk: BlockingDisk,
-    /// Whether the flush of the volume can stand for the flush of a segment.
+    /// Whether the flush of the volume can stand for the flush of a segment and of its name.
     trusts_volume: bool,
     replaced: Vec<PathBuf>,
     overwritten: Vec<(PathBuf, Vec<u8>)>,
@@ -169,9 +171,9 @@ impl Disk for ClosingDisk {
         self.disk.create_dir(dir)
     }
 
-    fn sync_dir(&mut self, _dir: &Path) -> Result<(), DiskError> {
+    fn sync_dir(&mut self, dir: &Path) -> Result<(), DiskError> {
         self.needs_flush = true;
-        Ok(())
+        if self.trusts_volume { Ok(()) } else { self.disk.sync_dir(dir) }
     }
 }
 
@@ -186,7 +188,7 @@ struct Closing {
 
 impl Closing {
     /// Takes the first step.
-    fn begin(mut hosted: Hosted, mut disk: ClosingDisk) -> Closing {
+    fn begin(mut hosted: Hosted, volume: &Volume, mut disk: ClosingDisk) -> Closing {
         let (topic_partition, end) = hosted.report_offsets();
         let open = hosted.partition.log;
         let old_recovery_point = open.recovery_point();
@@ -197,7 +199,11 @@ impl Closing {
             needs_journal: open.needs_journal(),
             history: open.producer_history(),
         };
-        let result = open.close(&mut disk);
+        let result = if volume.contains(open.dir()) {
+            open.close(&mut disk)
+        } else {
+            open.close(&mut disk.disk)
+        };
         Closing { disk, log, old_recovery_point, result }
     }
 
@@ -231,7 +237,9 @@ pub fn close_logs(dirs: &LogDirs, shards: Vec<StoppedShard>) -> Vec<ClosedLog> {
 fn close_dir(dir: &LogDir, logs: Vec<Hosted>) -> Vec<ClosedLog> {
     dir.space.release_if_short();
     let trusts_volume = dir.volume.is_sync_reliable();
-    let begin = |hosted| Closing::begin(hosted, ClosingDisk::new(dir.data.clone(), trusts_volume));
+    let begin = |hosted| {
+        Closing::begin(hosted, &dir.volume, ClosingDisk::new(dir.data.clone(), trusts_volume))
+    };
     let mut logs = threads::map(THREADS, logs, begin);
     if logs.iter().any(|log| log.disk.needs_flush) {
         for step in STEPS {
