@@ -574,18 +574,19 @@ fn the_operator_is_told_of_a_full_disk_once_and_of_a_slow_one() {
 #[ignore = "needs root and a loop device"]
 fn producers_wait_for_the_memory_of_another_shard() {
     // Together these requests need more memory than one shard has.
-    const REQUESTS: usize = 45;
+    const CONNECTIONS: usize = 5;
+    const REQUESTS: usize = 15;
     let mount = Mount::new(256, &[]);
     let flags = "--shards 2 --memory 64M --journal-size 0";
     let data = Some(mount.at.join("data"));
     let broker = Launch { flags, data, ..Launch::default() }.start();
     let mut client = broker.client();
     let topic = client.create("flooded", 2);
-    // One of the two partitions is not on the connection's shard.
+    // For one of the two partitions, most connections are on the other shard.
     for index in 0..2 {
         let mut request = produce_request(-1, &topic, index, records::batch_of_size(900_000));
         request.timeout_ms = 60_000;
-        let flood = || {
+        let flood = |mut client: Client| {
             for id in [(); REQUESTS].map(|()| client.send(&produce::API, 10, &request)) {
                 let response: ProduceResponse = client.receive(&produce::API, 10, id);
                 let result = &response.responses[0].partition_responses[0];
@@ -593,8 +594,11 @@ fn producers_wait_for_the_memory_of_another_shard() {
             }
         };
         std::thread::scope(|scope| {
+            let clients = [(); CONNECTIONS].map(|()| broker.client());
             let _frozen = Frozen::new(&mount);
-            scope.spawn(flood);
+            for client in clients {
+                scope.spawn(move || flood(client));
+            }
             std::thread::sleep(Duration::from_secs(1));
         });
     }

@@ -22,7 +22,7 @@ use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, Core};
 use rustc_hash::FxHashMap;
 
-use crate::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall};
+use crate::session::{Session, Stall};
 
 /// A connection that holds at most this many bytes of input is never paused for the budget.
 pub const INPUT_SMALL: usize = 16 << 10;
@@ -199,7 +199,7 @@ impl Input {
             // A client can also keep its turn behind a long fetch, or behind unread responses.
             let keeps_turn = (session.reserved > 0 || is_oversized)
                 && session.stalled == Some(Stall::Replies)
-                && (session.is_held() || session.inflight() < INFLIGHT_PER_CONNECTION_MAX);
+                && (session.is_held() || !session.is_saturated());
             let is_up_to_client = session.stalled.is_none() || keeps_turn;
             let expected = if is_oversized {
                 SLOW_BYTES.max((bytes + session.missing_bytes()) / OVERSIZED_SECONDS)

@@ -23,6 +23,9 @@ use crate::fair::Share;
 
 /// Requests of one connection that may wait for their replies at once.
 pub const INFLIGHT_PER_CONNECTION_MAX: usize = 64;
+/// No further request of a connection begins while its unanswered ones have this many bytes. On a
+/// slow disk, a longer queue would outlast the producers' timeouts, and they would repeat batches.
+const UNANSWERED_BYTES_MAX: usize = 16 << 20;
 
 /// The largest capacity, in bytes, that an empty input buffer may keep. It is small because
 /// thousands of idle connections may each keep that much.
@@ -40,6 +43,8 @@ pub struct Started {
     pub at: Instant,
     /// For how many milliseconds it was held before that.
     held_ms: u32,
+    /// The request's size.
+    bytes: u32,
 }
 
 impl Started {
@@ -76,7 +81,7 @@ pub enum Need {
 /// Why a connection's next request is not looked at yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stall {
-    /// [`INFLIGHT_PER_CONNECTION_MAX`] or the limit on queued replies is reached, or a request with
+    /// The limit on requests in flight or on queued replies is reached, or a request with
     /// a possibly large reply, such as a fetch, is unanswered.
     Replies,
     /// The request needs something that is scarce; see `node::clients::waiting`.
@@ -160,6 +165,8 @@ pub struct Session<S> {
     /// Sequence of the request in `slots[0]`.
     first: u64,
     ready_bytes: usize,
+    /// The bytes of the requests that have no reply yet.
+    unanswered_bytes: usize,
     /// The memory of the replies; see `node::clients::output`.
     pub encoded: Encoded,
     /// The frames and bytes that the connection has used in the current turn.
@@ -204,6 +211,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             slots: VecDeque::new(),
             first: 0,
             ready_bytes: 0,
+            unanswered_bytes: 0,
             encoded: Encoded::default(),
             stalled: None,
             closing: false,
@@ -346,6 +354,12 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         self.blocking_request.is_some()
     }
 
+    /// Whether the requests in flight are so many or so large that the next one has to wait.
+    pub fn is_saturated(&self) -> bool {
+        self.inflight() >= INFLIGHT_PER_CONNECTION_MAX
+            || self.unanswered_bytes >= UNANSWERED_BYTES_MAX
+    }
+
     /// Bytes of replies that wait for an earlier one.
     pub fn ready_bytes(&self) -> usize {
         self.ready_bytes
@@ -353,15 +367,16 @@ impl<S: Deref<Target = [u8]>> Session<S> {
 
     /// Describes a request of the API `key` whose handling begins now. It has been complete at
     /// least since bytes last arrived.
-    pub fn started(&self, key: i16, now: Instant, now_ms: i64) -> Started {
+    pub fn started(&self, key: i16, frame: &[u8], now: Instant, now_ms: i64) -> Started {
         // Two readings that differ by 1 ms may be only microseconds apart.
         let held_ms = u32::try_from(now_ms - self.active_ms - 1).unwrap_or(0);
-        Started { key, at: now, held_ms }
+        Started { key, at: now, held_ms, bytes: (frame.len() + self.landed_bytes()) as u32 }
     }
 
     /// Registers a new request. Returns the sequence number with which it must be answered.
     pub fn begin(&mut self, started: Started) -> u64 {
         assert!(self.slots.len() < INFLIGHT_PER_CONNECTION_MAX, "the caller stalls before");
+        self.unanswered_bytes += started.bytes as usize;
         self.slots.push_back(Slot::Waiting(started));
         self.input_seen = InputSeen::default();
         self.first + self.slots.len() as u64 - 1
@@ -377,6 +392,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         self.ready_bytes += bytes;
         let slot = &mut self.slots[usize::try_from(index).expect("a small index")];
         let Slot::Waiting(started) = *slot else { panic!("a request is answered once") };
+        self.unanswered_bytes -= started.bytes as usize;
         *slot = Slot::Ready { reply, bytes, started };
         started
     }
@@ -420,7 +436,7 @@ mod tests {
 
     #[allow(clippy::disallowed_methods, reason = "any time will do")]
     fn started() -> Started {
-        Started { key: 0, at: Instant::now(), held_ms: 0 }
+        Started { key: 0, at: Instant::now(), held_ms: 0, bytes: 0 }
     }
 
     fn reply(n: u8) -> Option<Reply<&'static [u8]>> {
@@ -434,6 +450,17 @@ mod tests {
         let first_stuck = (0..10).position(|tick| s.is_stuck(0, 1000 + 50 * tick, 0));
         assert_eq!(first_stuck, Some(STUCK_TICKS as usize));
         assert!(!s.is_stuck(0, 2000, 1));
+    }
+
+    #[test]
+    fn large_requests_saturate_a_connection_until_one_is_answered() {
+        let mut s = session();
+        let half = Started { bytes: UNANSWERED_BYTES_MAX as u32 / 2, ..started() };
+        s.begin(half);
+        let second = s.begin(half);
+        assert!(s.is_saturated());
+        s.answer(second, None);
+        assert!(!s.is_saturated());
     }
 
     #[test]

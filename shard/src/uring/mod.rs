@@ -36,6 +36,10 @@ use receive::BufferGroup;
 /// How long a dropped ring waits for its operations to complete. After that, it leaks their memory.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// With more bytes than this in flight, the kernel's workers issue the further writes. Otherwise
+/// the shard itself can sleep in the submission for as long as the device's queue is full.
+const INLINE_WRITE_BYTES_MAX: usize = 16 << 20;
+
 /// An operation's user data holds its kind in the top byte, above this bit position. The lower bits
 /// identify the operation.
 const KIND_SHIFT: u32 = 56;
@@ -183,6 +187,8 @@ enum Op {
 /// One io_uring instance.
 pub struct Ring {
     io: IoUring,
+    /// The bytes of the writes in flight.
+    writing_bytes: usize,
     ops: slab::Slab<Op>,
     groups: [BufferGroup; 2],
     registered: Registered,
@@ -430,7 +436,7 @@ impl Ring {
     fn start_write(&mut self, token: u64, file: File, at: u64, range: WriteRange, written: u32) {
         let fd = file.as_raw_fd();
         let mut vectors = None;
-        let entry = match range.parts() {
+        let mut entry = match range.parts() {
             [bytes, []] | [[], bytes] => {
                 self.registered.write(&self.io, fd, bytes.as_ptr(), bytes.len() as u32, at)
             }
@@ -443,6 +449,10 @@ impl Ring {
                 opcode::Writev::new(Fd(fd), vectors.as_ptr(), 2).offset(at).build()
             }
         };
+        self.writing_bytes += range.len();
+        if self.writing_bytes > INLINE_WRITE_BYTES_MAX {
+            entry = entry.flags(squeue::Flags::ASYNC);
+        }
         self.start(entry, Op::Write { token, file, at, range, written, _vectors: vectors });
     }
 
@@ -506,6 +516,7 @@ impl Ring {
                 Some(Completion::Connected { conn, result: result.map(drop) })
             }
             Op::Write { token, file, at, range, written, .. } => {
+                self.writing_bytes -= range.len();
                 self.write_done(token, file, at, range, written, result)
             }
             Op::Read { token, file, at, buf, wanted, filled } => {

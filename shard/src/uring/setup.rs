@@ -81,6 +81,7 @@ impl Ring {
         ];
         Ok(Ring {
             io,
+            writing_bytes: 0,
             ops: slab::Slab::new(),
             groups,
             registered: Registered::none(),

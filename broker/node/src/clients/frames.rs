@@ -167,7 +167,8 @@ impl Clients {
             }
         };
         let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
-        let sequence = session.begin(session.started(api.key, cx.core.now(), cx.core.steady_ms()));
+        let sequence =
+            session.begin(session.started(api.key, frame, cx.core.now(), cx.core.steady_ms()));
         cx.counters.request(api.key, header.version);
         if api.key == ringlog_wire::api::api_versions::API.key {
             session.software = super::census::software_in(header.version, body);
@@ -253,7 +254,7 @@ impl Clients {
         };
         let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
         let sequence =
-            session.begin(session.started(prefix.key, cx.core.now(), cx.core.steady_ms()));
+            session.begin(session.started(prefix.key, &[], cx.core.now(), cx.core.steady_ms()));
         cx.counters.request(prefix.key, prefix.version);
         let reply = make_reply(prefix.correlation_id);
         self.reply(cx, conn, sequence, Some(reply.into()));
@@ -277,7 +278,7 @@ impl Clients {
         let bytes = frame.len() + session.landed_bytes();
         // A follower's confirmations must not wait for the pushes that are queued for it.
         let pushes_max = if row.is_some_and(Row::is_link) { windows_bytes_max(cx) } else { 0 };
-        if session.inflight() >= INFLIGHT_PER_CONNECTION_MAX
+        if session.is_saturated()
             || session.is_held()
             || cx.core.queued_bytes(conn) + session.ready_bytes()
                 >= OUTPUT_PER_CONNECTION_MAX + pushes_max

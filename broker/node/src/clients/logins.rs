@@ -138,7 +138,8 @@ impl Clients {
         let (key, version) =
             prefix.map_or((sasl_authenticate::API.key, 0), |it| (it.key, it.version));
         cx.counters.request(key, version);
-        let sequence = session.begin(session.started(key, cx.core.now(), cx.core.steady_ms()));
+        let sequence =
+            session.begin(session.started(key, frame, cx.core.now(), cx.core.steady_ms()));
         if let Some(event) = &event {
             record(cx, login, *peer, event);
         }

@@ -308,6 +308,21 @@ fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
     cx.reply(to, bytes.into());
 }
 
+/// Whether a client's request needs no follower, and no disk that hangs. As in Kafka, its timeout
+/// does not apply then. The producer would repeat the batches, and add to the disk's load.
+fn waits_only_for_working_disks(cx: &Context<'_>, pending: &PendingProduce) -> bool {
+    let ids = pending.topics.iter().flat_map(|(name, count)| std::iter::repeat_n(name.id, *count));
+    let is_local = |(topic, entry): (_, &Entry)| {
+        let partition = cx.world.image.partition(topic, entry.index);
+        let dir = cx.shared.dirs.dir_of(TopicPartition { topic, index: entry.index });
+        partition.is_some_and(|it| pending.acks != Acks::All || it.replicas.len() == 1)
+            && dir.is_some_and(|dir| !cx.shared.dirs.open[dir].is_down())
+    };
+    matches!(pending.to, Requester::Client(_))
+        && !cx.world.offline.fitness().is_down()
+        && ids.zip(&pending.entries).filter(|(_, entry)| !entry.done).all(is_local)
+}
+
 /// Whether a producer sends a batch again after the log refused it with this error.
 fn is_retried_by_producer(error: ErrorCode) -> bool {
     matches!(
@@ -1024,6 +1039,10 @@ impl Produces {
         self.expire_refusals(cx);
         for key in self.pending.overdue(cx.core.now()) {
             let Some(pending) = self.pending.get_mut(key) else { continue };
+            if waits_only_for_working_disks(cx, pending) {
+                self.pending.set_deadline(key, cx.core.now());
+                continue;
+            }
             for entry in pending.entries.iter_mut().filter(|entry| !entry.done) {
                 entry.error = ErrorCode::RequestTimedOut;
                 entry.done = true;
