@@ -370,6 +370,8 @@ pub enum Completion {
     Move(Box<MoveJob>),
     /// An attempt to close the log of a replica that has become tiered.
     LogClosed(DirIndex, TopicPartition, Result<(), DiskError>),
+    /// An attempt to empty the file of a journal.
+    JournalErased(DirIndex, ringlog_storage::journal::Kind, io::Result<()>),
     /// The free space has been measured.
     SpaceMeasured(DirIndex),
     /// An attempt to write the checkpoint files.

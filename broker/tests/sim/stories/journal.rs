@@ -8,7 +8,7 @@ use ringlog_storage::journal::{DIR, LIST};
 
 use super::health::{assert_logged, assert_problems, tell_with_log};
 use super::records::record;
-use super::{Setup, Story, seconds, tell};
+use super::{Setup, Story, seconds, tell, tell_with_own};
 
 const ALONE: Setup = Setup { brokers: 1, shards: 1, ..Setup::DEFAULT };
 const SEGMENT: &str = "orders-0/00000000000000000000.log";
@@ -75,6 +75,56 @@ fn a_crash_at_any_step_of_the_replay_loses_nothing() {
 }
 
 #[test]
+fn deleted_records_leave_a_quiet_journal_and_the_others_survive_a_crash() {
+    const SETTINGS: &[&str] = &[
+        "log.retention.check.interval.ms=1000",
+        "log.segment.delete.delay.ms=0",
+        "log.roll.ms=1000",
+    ];
+    for (way, durability, crash) in [
+        ("DeleteTopics", "written", Crash::Kill),
+        ("DeleteTopics", "synced", Crash::PowerLoss),
+        ("DeleteRecords", "written", Crash::Kill),
+        ("retention", "synced", Crash::PowerLoss),
+        ("compaction", "written", Crash::Kill),
+    ] {
+        tell_with_own(Setup { settings: SETTINGS, ..ALONE }, async move |story| {
+            let durability = ("ringlog.durability", durability);
+            let cleanup = match way {
+                "retention" => ("retention.ms", "5000"),
+                "compaction" => ("cleanup.policy", "compact"),
+                _ => ("retention.ms", "-1"),
+            };
+            story.create_topic("orders", 1, &[1], &[durability, ("segment.ms", "600000")]).await;
+            story.create_topic("doomed", 1, &[1], &[durability, cleanup]).await;
+            for value in ["first", "secret", "third"] {
+                story.produce_batch("doomed", &record(Some("key"), Some(value))).await;
+            }
+            let has_secret = |dir: &str| {
+                let mut files = story.broker(1).copy_files().into_iter();
+                files.any(|(path, bytes)| path.starts_with(dir) && find(&bytes, "secret").is_some())
+            };
+            assert!(has_secret(DIR), "{way}");
+            sim::sleep(seconds(2)).await;
+            story.produce_batch("doomed", &record(Some("key"), Some("rolls"))).await;
+            match way {
+                "DeleteTopics" => story.connect(1).delete_topic(story.topic_id("doomed")).await,
+                "DeleteRecords" => story.connect(1).delete_records("doomed", 0, 3).await.unwrap(),
+                _ => {}
+            }
+            let values: Vec<_> = (0..200).map(|number| number.to_string()).collect();
+            for value in &values {
+                sim::sleep(seconds(1) / 3).await;
+                story.produce("orders", value).await;
+            }
+            story.broker(1).crash(crash);
+            assert!(!has_secret(DIR) && !has_secret("doomed"), "{way}");
+            assert_eq!(start_and_consume(&story).await, values);
+        });
+    }
+}
+
+#[test]
 fn a_damaged_or_missing_journal_is_reported() {
     tell_with_log(ALONE, async |story, log| {
         write_behind(&story, "written").await;
@@ -126,6 +176,9 @@ fn a_log_that_has_failed_for_good_keeps_its_records_and_lets_others_use_the_jour
             story.produce("other", &"x".repeat(1000)).await;
         }
         assert!(story.metric(1, JOURNALED).await > 200_000, "three laps");
+        // The journal must not be erased now.
+        story.connect(1).delete_topic(story.topic_id("other")).await;
+        sim::sleep(seconds(125)).await;
         story.stop(1).await;
         broker.in_data_dir(|data| data.replace(SEGMENT, &before[SEGMENT])).expect("a sound disk");
         assert_eq!(start_and_consume(&story).await, VALUES);

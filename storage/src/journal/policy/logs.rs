@@ -3,7 +3,7 @@
 use ringlog_wire::TopicPartition;
 
 use crate::journal::Kind;
-use crate::{Log, Memory};
+use crate::{FileId, Log, Memory};
 
 /// The open logs of a shard.
 pub trait LogTable {
@@ -50,6 +50,8 @@ pub struct Usage {
     pub(super) first_pin: u64,
     /// The number of the log's newest pin.
     pub(super) last_pin: Option<u64>,
+    /// The log's newest segment that the journal watches for a deletion.
+    pub(super) last_file: Option<FileId>,
     /// [`Log::dependent_bytes`] at the owner's last count. A failed log counts as 0, because
     /// slower producers would not help it.
     pub dependent_bytes: u64,

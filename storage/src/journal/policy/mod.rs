@@ -21,6 +21,7 @@
 //! - A log learns that its records are journaled only if every operation of the group succeeded.
 //! - No frame overwrites an entry that a log still needs (see [`room`]).
 
+mod erasure;
 mod logs;
 mod room;
 mod route;
@@ -29,6 +30,7 @@ mod tests;
 
 use std::time::{Duration, Instant};
 
+use self::erasure::{Erasure, Stage};
 pub use self::logs::{LogMut, LogTable, Usage};
 use self::room::Room;
 pub use self::route::{Bypass, Conditions, HeldMemory, Route};
@@ -63,6 +65,9 @@ const QUIET_LOGS_MAX: u64 = 128;
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(10);
 /// How long the cached journal is left out after a failed write.
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
+/// A group of the cached journal is late after this time. On a busy disk, each of its frames can
+/// wait for the file system, which adds up to minutes.
+const GROUP_TIME_MAX: Duration = Duration::from_secs(1);
 /// The shortest time between two searches for failed logs, each of which visits all logs.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -145,6 +150,7 @@ pub struct Policy<T: LogTable> {
     kind: Kind,
     mode: WriteMode,
     room: Room<T>,
+    erasure: Erasure<T>,
     /// The logs that wait for the next group.
     waiting: Vec<T::Key>,
     phase: Phase,
@@ -169,6 +175,7 @@ impl<T: LogTable> Policy<T> {
             kind,
             mode,
             room: Room::new(dir, kind, size),
+            erasure: Erasure::new(),
             waiting: Vec::new(),
             phase: Phase::Idle,
             group: Group {
@@ -198,7 +205,7 @@ impl<T: LogTable> Policy<T> {
         self.room.used()
     }
 
-    /// Whether a group has met a disk error, and no records were journaled since.
+    /// Whether the journal has met a disk error, and no records were journaled since.
     pub fn has_failed(&self) -> bool {
         self.has_failed
     }
@@ -207,12 +214,22 @@ impl<T: LogTable> Policy<T> {
     /// records in this turn.
     #[inline]
     pub fn begin_turn(&mut self, now: Instant, logs: &mut T, conditions: &Conditions) {
-        let drain = conditions.reason_to_drain(self.room.size());
+        let erasing = self.erasure.is_under_way().then_some(Bypass::Erasing);
+        let drain = conditions.reason_to_drain(self.room.size()).or(erasing);
         let overdue = self.room.head().saturating_sub(self.room.size() / OVERDUE_SHARE);
         self.room.release(logs);
         self.room.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
         let stop = conditions.is_stopping.then_some(Bypass::Stopping);
-        self.closed = stop.or(drain).or_else(|| self.lasting_setback(now));
+        let is_late = self.kind == Kind::Cached
+            && self.phase == Phase::Writing
+            && self.group.begun_at.is_some_and(|at| at + GROUP_TIME_MAX < now);
+        if is_late && self.closed != Some(Bypass::JournalSlow) {
+            for key in self.group.extents.iter().map(|(key, _)| key).chain(&self.waiting) {
+                logs.wake(*key);
+            }
+        }
+        let slow = is_late.then_some(Bypass::JournalSlow);
+        self.closed = slow.or(stop).or(drain).or_else(|| self.lasting_setback(now));
         if self.closed.is_none()
             && self.room.tail() < overdue
             && self.next_search.is_none_or(|at| at <= now)
@@ -248,10 +265,43 @@ impl<T: LogTable> Policy<T> {
         }
     }
 
-    /// Once a second: has the logs of a quiet shard complete their segments.
+    /// Once a second: has the logs of a quiet shard complete their segments, and looks for deleted
+    /// records.
     pub fn tick(&mut self, logs: &mut T) {
+        self.erasure.tick(logs, self.kind, self.room.head(), self.room.size());
         if self.room.waiting_pins() <= QUIET_LOGS_MAX {
             self.room.demand(logs, u64::MAX, LOGS_PER_TICK);
+        }
+    }
+
+    /// After [`Policy::begin_turn`]: returns whether the owner has to empty the file and flush it.
+    /// The owner then calls [`Policy::erased`].
+    #[inline]
+    pub fn begin_erasure(&mut self, logs: &T, conditions: &Conditions) -> bool {
+        if self.erasure.stage != Stage::Draining || conditions.is_stopping {
+            return false;
+        }
+        let oldest = self.room.oldest();
+        let log = oldest.and_then(|key| logs.log(key, self.kind));
+        if conditions.has_stranded_logs || log.is_some_and(|(log, _)| log.is_failed()) {
+            // Such a log cannot store its records, so the journal has their only copy.
+            self.erasure.stage = Stage::Due;
+        } else if oldest.is_none() && self.phase == Phase::Idle {
+            self.erasure.stage = Stage::Truncating;
+        }
+        self.erasure.stage == Stage::Truncating
+    }
+
+    /// The owner has tried to empty the file. A failed attempt is repeated later.
+    pub fn erased(&mut self, has_succeeded: bool) {
+        assert_eq!(self.erasure.stage, Stage::Truncating);
+        if has_succeeded {
+            self.erasure.stage = Stage::Clean;
+            self.room.rewind();
+            self.file_bytes = 0;
+        } else {
+            self.erasure.stage = Stage::Due;
+            self.has_failed = true;
         }
     }
 
@@ -375,6 +425,7 @@ impl<T: LogTable> Policy<T> {
         log.unjournaled(self.kind, out);
         for extent in out {
             self.room.pin(key, usage, extent);
+            self.erasure.note_entry(key, usage, extent.file);
             self.group.extents.push((key, extent.clone()));
         }
     }

@@ -83,6 +83,12 @@ impl<T: LogTable> Room<T> {
         self.head += bytes;
     }
 
+    /// Lets the next frame begin a lap.
+    pub fn rewind(&mut self) {
+        assert!(self.pins.is_empty(), "a replay would take the gap for damage");
+        self.head = self.head.next_multiple_of(self.size);
+    }
+
     /// Where the oldest needed frame begins.
     #[inline]
     pub fn tail(&self) -> u64 {

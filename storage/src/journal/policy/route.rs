@@ -33,6 +33,10 @@ pub enum Bypass {
     TooMuchUnwritten,
     /// The journal has no room until older records are stored in their segments.
     JournalFull,
+    /// The journal is being emptied, because it has copies of deleted records.
+    Erasing,
+    /// A write to the page cache waits for the disk, so the journal saves no time.
+    JournalSlow,
     /// The journal has met a disk error.
     JournalFailed,
     /// The log is about to be removed, moved or truncated, for which its segments must be complete.

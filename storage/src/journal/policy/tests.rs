@@ -500,3 +500,21 @@ fn a_flush_is_due_a_quarter_of_a_journal_after_the_last_one() {
     cache.note_flush();
     assert!(!cache.note_write(25, 100));
 }
+
+#[test]
+fn logs_do_not_wait_for_a_late_write_to_the_page_cache() {
+    let mut bench = Bench::new(Kind::Cached, 2);
+    bench.policy.mode = WriteMode::Submitted;
+    bench.journal(0, 1000);
+    assert_eq!(bench.produce(1, 1), Route::Journal);
+    bench.turn(2 * GROUP_TIME_MAX);
+    for key in 0..2 {
+        assert!(bench.logs[key].is_woken);
+        assert_eq!(bench.route(key), Route::Segment(Bypass::JournalSlow));
+        bench.store(key);
+        assert!(bench.is_durable(key));
+    }
+    assert_eq!(bench.done(), Step::Ended);
+    bench.turn(Duration::ZERO);
+    assert_eq!(bench.produce(0, 1), Route::Journal);
+}

@@ -65,6 +65,9 @@ impl Journals {
             };
             for journal in journals.iter_mut().flatten() {
                 journal.policy.begin_turn(cx.core.now(), cx.logs, &conditions);
+                if journal.policy.begin_erasure(cx.logs, &conditions) {
+                    journal.erase(cx);
+                }
             }
         }
         for index in 0..cx.logs.dirty().len() {
@@ -108,6 +111,16 @@ impl Journals {
     ) {
         let journal = self.0[dir][kind as usize].as_mut().expect("it began the operation");
         journal.disk_done(cx, result);
+    }
+
+    /// An attempt to empty the file of a journal has ended.
+    pub fn erased(&mut self, cx: &Context<'_>, dir: DirIndex, kind: Kind, result: io::Result<()>) {
+        let journal = self.0[dir][kind as usize].as_mut().expect("it began the erasure");
+        journal.policy.erased(result.is_ok());
+        if let Err(error) = result {
+            let what = "deleted records cannot be erased from a journal: check the disk";
+            tracing::error!(dir = cx.shared.dirs.open[dir].path, %error, "{what}");
+        }
     }
 
     /// When [`Journals::write`] has something to do.

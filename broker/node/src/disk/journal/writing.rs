@@ -7,6 +7,7 @@ use ringlog_dirs::scheduler::Class;
 use ringlog_ids::DirIndex;
 use ringlog_metrics::DiskKindOf;
 use ringlog_partition::slab::LogKey;
+use ringlog_shard::Queue;
 use ringlog_shard::fs::File;
 use ringlog_storage::Extent;
 use ringlog_storage::journal::{
@@ -18,6 +19,7 @@ use crate::context::Context;
 use crate::context::disk::DiskWork;
 use crate::context::logs::Logs;
 use crate::memory::pool::piece_sizes;
+use crate::message::Completion;
 
 /// One journal of a shard.
 pub struct Journal {
@@ -133,6 +135,16 @@ impl Journal {
             }
             Step::Wait | Step::Ended => {}
         }
+    }
+
+    /// Has a helper thread empty the file durably.
+    pub fn erase(&self, cx: &mut Context<'_>) {
+        let file = self.file.clone();
+        let dir = self.dir;
+        let kind = self.name.kind;
+        cx.spawn(dir, Queue::Unordered, move || {
+            Completion::JournalErased(dir, kind, file.set_size(0).and_then(|()| file.sync_data()))
+        });
     }
 
     fn failed(&mut self, cx: &Context<'_>, error: &io::Error) {
