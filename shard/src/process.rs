@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use crate::seam::simulated;
+
 /// Figures of the whole process. What could not be read is `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ProcessStats {
@@ -40,6 +42,24 @@ pub fn stats() -> ProcessStats {
         open_files_max: number_after(&limits, "Max open files"),
         disk_read_bytes: number_after(&io, "read_bytes:"),
         disk_written_bytes: number_after(&io, "write_bytes:"),
+    }
+}
+
+/// A thread of this process.
+#[derive(Clone, Copy, Debug)]
+pub struct Thread(rustix::thread::Pid);
+
+impl Thread {
+    /// The calling thread.
+    pub fn current() -> Thread {
+        Thread(rustix::thread::gettid())
+    }
+
+    /// Whether the thread is in the kernel's state "disk sleep".
+    pub fn waits_for_disk(self) -> bool {
+        simulated!(false);
+        let status = fs::read_to_string(format!("/proc/self/task/{}/status", self.0.as_raw_pid()));
+        status.is_ok_and(|text| text.contains("State:\tD"))
     }
 }
 

@@ -112,6 +112,7 @@ async fn strike(node: &Node, fault: Fault, random: &mut Random) {
             let some = random.range(0..200_000);
             disk.fill(random.pick(&[0, some, (1 << 30) + some]), span);
         }
+        Fault::DiskStall if random.percent(30) => disk.slow_down(span / 20, span),
         Fault::DiskStall if random.percent(50) => disk.stall_device(span),
         Fault::DiskStall => disk.stall(span),
         Fault::AbsentDisk => run_without(node, 1 + random.index(node.disks - 1), span).await,

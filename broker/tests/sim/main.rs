@@ -29,6 +29,8 @@
 //!
 //! The tests named `cluster…` do the same with replicated brokers (`cluster`).
 //!
+//! The test named `slow_disks…` overloads a healthy disk, and allows no error (`slow_disk`).
+//!
 //! The tests named `quorum…` replace the model of Kafka's controllers with Ringlog's own
 //! (`quorum`). They also change the voters and run a consumer group.
 //!
@@ -50,6 +52,7 @@ mod invariants;
 mod network;
 mod node;
 mod quorum;
+mod slow_disk;
 mod stories;
 mod tier;
 
@@ -78,6 +81,8 @@ const NODES: Scenario =
 
 const DISKS: Scenario =
     Scenario { main: |has_queue| Box::pin(exercise_nodes(has_queue, 3)), seeds: 2 };
+
+const SLOW_DISK: Scenario = Scenario { main: |_| Box::pin(slow_disk::exercise()), seeds: 4 };
 
 const CLUSTER: Scenario =
     Scenario { main: |has_queue| Box::pin(cluster::exercise(has_queue)), seeds: 2 };
@@ -167,6 +172,11 @@ fn disks_violate_no_invariant() {
 #[ignore = "slow"]
 fn disks_give_the_same_trace_twice() {
     check_determinism(&DISKS);
+}
+
+#[test]
+fn slow_disks_only_slow_producers_down() {
+    check_invariants(&SLOW_DISK);
 }
 
 #[test]

@@ -74,6 +74,11 @@ pub(crate) struct Disk {
     pub(super) stalled_until: Micros,
     /// Until then, even a write into the page cache blocks.
     pub(super) frozen_until: Micros,
+    /// Until then, the device takes one write or flush at a time, and needs `service_time` for it.
+    pub(super) slow_until: Micros,
+    pub(super) service_time: Micros,
+    /// When the slow device will have worked off its queue.
+    busy_until: Micros,
     /// The current fault, the percentage of operations that it fails, and when it ends.
     pub(super) fault: Option<(DiskFault, u64, Micros)>,
     /// A limit on the total bytes of all files, and when the limit ends.
@@ -125,6 +130,9 @@ impl Disk {
             flushes: 0,
             stalled_until: 0,
             frozen_until: 0,
+            slow_until: 0,
+            service_time: 0,
+            busy_until: 0,
             fault: None,
             capacity: None,
             errors: 0,
@@ -135,7 +143,12 @@ impl Disk {
 
     /// Returns the completion time of an operation that starts at `begin`.
     pub(super) fn completion_time(&mut self, begin: Micros) -> Micros {
-        begin.max(self.stalled_until) + self.random.latency(self.latency)
+        begin.max(self.stalled_until).max(self.busy_until) + self.random.latency(self.latency)
+    }
+
+    /// Adds a write or a flush to the device's queue, behind which all later operations wait.
+    pub(super) fn occupy(&mut self) {
+        self.busy_until = (self.busy_until.max(NOW.get()) + self.service_time).min(self.slow_until);
     }
 
     pub(super) fn crashed(&self) -> Option<Crash> {

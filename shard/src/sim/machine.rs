@@ -285,6 +285,15 @@ impl MachineDisk {
         self.change(|disk| disk.stalled_until = after(span));
     }
 
+    /// Makes the disk slow but healthy for `span`: it completes one direct write or flush of a ring
+    /// in each `service_time`, and all other operations wait in the same queue.
+    pub fn slow_down(self, service_time: Duration, span: Duration) {
+        self.change(|disk| {
+            disk.service_time = service_time.as_micros() as Micros;
+            disk.slow_until = after(span);
+        });
+    }
+
     /// Mounts or unmounts a disk other than disk 0, which has the paths of an unmounted one.
     pub fn set_mounted(self, is_mounted: bool) {
         assert!(self.1 > 0, "disk 0 is always mounted");

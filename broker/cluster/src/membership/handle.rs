@@ -10,6 +10,7 @@ use ringlog_api::outcome::{Failure, Wrapped};
 use ringlog_config::cluster::ClusterConfig;
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_ids::DirIndex;
+use ringlog_metadata::cluster::fitness::Writes;
 use ringlog_metadata::cluster::holds::Holds;
 use ringlog_metadata::cluster::throttle::Throttle;
 use ringlog_metadata::placement::Placement;
@@ -74,13 +75,17 @@ pub enum MembershipMessage {
     },
     /// A shard has applied the last delta.
     DeltaApplied,
-    /// Writes to a log directory get done.
+    /// A shard is running.
     Pulse {
-        /// A shard's number, or else it is the probe of the disk.
-        source: usize,
-        /// The log directory.
-        dir: DirIndex,
+        /// The shard.
+        shard: ShardId,
+        /// Its thread.
+        thread: ringlog_shard::process::Thread,
+        /// What has become of its writes since its last pulse, by log directory.
+        writes: Vec<Writes>,
     },
+    /// The probe of this log directory has ended.
+    Probed(DirIndex, Writes),
     /// The probe of this log directory has met an error of the disk.
     ProbeFailed(DirIndex, std::io::Error),
     /// A replica is in another log directory now.

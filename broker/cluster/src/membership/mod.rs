@@ -578,7 +578,10 @@ impl Service for MembershipThread {
             (MembershipMessage::DeltaApplied, _) => {
                 self.unsent = self.deltas.as_mut().and_then(DeltaQueue::shard_applied);
             }
-            (MembershipMessage::Pulse { source, dir }, _) => self.watchdog.pulse(source, dir),
+            (MembershipMessage::Probed(dir, writes), _) => self.watchdog.probed(dir, writes),
+            (MembershipMessage::Pulse { shard, thread, writes }, _) => {
+                self.watchdog.pulse(shard, thread, &writes)
+            }
             (MembershipMessage::ProbeFailed(dir, error), Some(shards)) => {
                 self.watchdog.probe_failed(&shards.dirs, dir, &error)
             }

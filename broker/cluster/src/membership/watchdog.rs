@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use ringlog_dirs::blocking::disk_error;
 use ringlog_dirs::log_dirs::{DOWN, LogDirs};
-use ringlog_ids::DirIndex;
+use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::Image;
 use ringlog_metadata::cluster::directories::FitBrokers;
-use ringlog_metadata::cluster::fitness::{Fitness, Symptoms};
+use ringlog_metadata::cluster::fitness::{Fitness, Symptoms, Writes};
 use ringlog_net::link::{Destination, Link};
 use ringlog_partition::datadir::RESERVE;
 use ringlog_shard::fs::DataDir;
+use ringlog_shard::process::Thread;
 use ringlog_shard::{CloseReason, ConnId, Queue};
 use ringlog_storage::DiskErrorKind;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
@@ -40,6 +41,8 @@ struct Peer {
 struct Disk {
     symptoms: Symptoms,
     is_probing: bool,
+    /// The kernel's count of the device's writes at the last tick.
+    device_writes: Option<u64>,
     fitness: Fitness,
 }
 
@@ -50,6 +53,7 @@ pub struct Watchdog {
     disks: Vec<Disk>,
     /// The number under which a disk's probe sends its pulses. The shards have the lower ones.
     probe: usize,
+    threads: BTreeMap<ShardId, Thread>,
     peers: BTreeMap<i32, Peer>,
     /// Whether more partitions may be ready to be handed over before the next tick.
     pub has_news: bool,
@@ -58,9 +62,21 @@ pub struct Watchdog {
 impl Watchdog {
     pub fn new(node_id: i32, shards: usize, dirs: usize) -> Watchdog {
         let symptoms = || Symptoms::new(shards + 1);
-        let disk = |_| Disk { symptoms: symptoms(), is_probing: false, fitness: Fitness::Fit };
+        let disk = |_| Disk {
+            symptoms: symptoms(),
+            is_probing: false,
+            device_writes: None,
+            fitness: Fitness::Fit,
+        };
         let disks = (0..dirs).map(disk).collect();
-        Watchdog { node_id, disks, probe: shards, peers: BTreeMap::new(), has_news: false }
+        Watchdog {
+            node_id,
+            disks,
+            probe: shards,
+            threads: BTreeMap::new(),
+            peers: BTreeMap::new(),
+            has_news: false,
+        }
     }
 
     /// The fitness of each log directory.
@@ -78,10 +94,39 @@ impl Watchdog {
         self.of_dirs().any(|it| it.problem().is_some())
     }
 
-    /// Takes a pulse from a shard or from a probe.
-    pub fn pulse(&mut self, source: usize, dir: DirIndex) {
-        self.disks[dir].symptoms.pulse(source);
-        self.disks[dir].is_probing &= source != self.probe;
+    /// Takes a shard's pulse.
+    pub fn pulse(&mut self, shard: ShardId, thread: Thread, writes: &[Writes]) {
+        self.threads.insert(shard, thread);
+        for (disk, writes) in self.disks.iter_mut().zip(writes) {
+            disk.symptoms.pulse(shard.index(), *writes);
+        }
+    }
+
+    /// Takes a probe's pulse.
+    pub fn probed(&mut self, dir: DirIndex, writes: Writes) {
+        self.disks[dir].is_probing = false;
+        self.disks[dir].symptoms.pulse(self.probe, writes);
+    }
+
+    /// Excuses the sources that cannot send a pulse because they wait for a busy disk.
+    fn note_waits(&mut self, dirs: &LogDirs) {
+        for (disk, log_dir) in self.disks.iter_mut().zip(&dirs.open) {
+            // All of this broker's writes may wait behind those of the kernel or another process.
+            let device_writes = log_dir.volume.completed_writes();
+            if std::mem::replace(&mut disk.device_writes, device_writes) < device_writes {
+                disk.symptoms.written();
+            }
+            disk.symptoms.waiting(self.probe);
+        }
+        // Nothing tells for which disk a thread waits, so all of them have to be alive.
+        for (shard, thread) in &self.threads {
+            let may_wait = |disk: &Disk| disk.symptoms.is_silent_beside_writes(shard.index());
+            if self.disks.iter().all(may_wait) && thread.waits_for_disk() {
+                for disk in &mut self.disks {
+                    disk.symptoms.waiting(shard.index());
+                }
+            }
+        }
     }
 
     /// A probe has met an error of the disk.
@@ -102,6 +147,7 @@ impl Watchdog {
         full: &BTreeSet<DirIndex>,
     ) {
         let before = self.fitness();
+        self.note_waits(dirs);
         // An idle broker writes nothing if no other broker or disk could take its place.
         let writes = image.brokers.len() > 1 || dirs.are_several();
         for (dir, (disk, log_dir)) in DirIndex::enumerate(self.disks.iter_mut().zip(&dirs.open)) {
@@ -111,12 +157,12 @@ impl Watchdog {
             if !disk.is_probing {
                 disk.is_probing = true;
                 let dirs = Arc::clone(dirs);
-                let source = self.probe;
                 let job = Box::new(move || match probe(&dirs.open[dir].data, writes) {
                     Err(error) if !is_shortage(&error) => {
                         MembershipMessage::ProbeFailed(dir, error)
                     }
-                    _ => MembershipMessage::Pulse { source, dir },
+                    Ok(()) if writes => MembershipMessage::Probed(dir, Writes::Completed),
+                    _ => MembershipMessage::Probed(dir, Writes::Idle),
                 });
                 core.blocking_on_disk(log_dir.disk, Queue::Unordered, job);
             }

@@ -1,8 +1,11 @@
 //! Judges whether this broker can write.
 //!
-//! Each shard sends a *pulse* once a second unless a log waits for the disk, and so does a
-//! probe of the disk. Silence is counted in the ticks of the membership thread and not in time, so
-//! a pause of the whole process counts as one tick.
+//! Each shard sends a *pulse* once a second, and so does a probe of the disk. A disk is alive while
+//! it completes writes, however long its queue is. So a source that waits for the disk is silent
+//! only for as long as the disk has completed nobody's write.
+//!
+//! Silence is counted in the ticks of the membership thread and not in time, so a pause of the
+//! whole process counts as one tick.
 
 pub use ringlog_wire::api::describe_log_dirs::Fitness;
 
@@ -21,10 +24,23 @@ const RECOVERY_TICKS: u32 = 5;
 /// than the others, and must not hand its partitions to them in that time.
 const FULL_RECOVERY_TICKS: u32 = RECOVERY_TICKS + 3;
 
+/// What has become of a source's writes between two of its pulses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writes {
+    /// The disk has completed some of them.
+    Completed,
+    /// The disk has completed none of them, and records wait for that.
+    Waiting,
+    /// Nothing has needed the disk.
+    Idle,
+}
+
 /// Counts for how long each symptom has lasted.
 pub struct Symptoms {
     /// For each source of pulses, the ticks since its last one.
     silent_ticks: Vec<u32>,
+    /// The ticks since the disk has last completed a write.
+    ticks_since_write: u32,
     /// The source that has met an error of the disk since its last pulse.
     failing: Option<usize>,
     full_ticks: u32,
@@ -35,13 +51,41 @@ pub struct Symptoms {
 impl Symptoms {
     /// A fit broker with this many sources of pulses.
     pub fn new(sources: usize) -> Symptoms {
-        Symptoms { silent_ticks: vec![0; sources], failing: None, full_ticks: 0, recovery_ticks: 0 }
+        Symptoms {
+            silent_ticks: vec![0; sources],
+            ticks_since_write: 0,
+            failing: None,
+            full_ticks: 0,
+            recovery_ticks: 0,
+        }
     }
 
     /// Takes a pulse.
-    pub fn pulse(&mut self, source: usize) {
+    pub fn pulse(&mut self, source: usize, writes: Writes) {
+        match writes {
+            Writes::Completed => self.written(),
+            Writes::Waiting => return self.waiting(source),
+            Writes::Idle => {}
+        }
         self.silent_ticks[source] = 0;
         self.failing.take_if(|it| *it == source);
+    }
+
+    /// Notes that the disk has completed a write.
+    pub fn written(&mut self) {
+        self.ticks_since_write = 0;
+    }
+
+    /// Notes that a source is waiting for the disk.
+    pub fn waiting(&mut self, source: usize) {
+        if self.failing != Some(source) {
+            self.silent_ticks[source] = self.silent_ticks[source].min(self.ticks_since_write);
+        }
+    }
+
+    /// Whether the disk has completed a write since a source has fallen silent.
+    pub fn is_silent_beside_writes(&self, source: usize) -> bool {
+        self.ticks_since_write < self.silent_ticks[source]
     }
 
     /// Takes an error of the disk in place of a pulse. Returns whether it is the first in a row.
@@ -54,6 +98,7 @@ impl Symptoms {
         for ticks in &mut self.silent_ticks {
             *ticks += 1;
         }
+        self.ticks_since_write += 1;
         self.full_ticks = if is_full { self.full_ticks + 1 } else { 0 };
         let silent_ticks = self.silent_ticks.iter().copied().max().unwrap_or(0);
         let needed = if is_full {

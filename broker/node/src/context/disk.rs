@@ -58,6 +58,9 @@ pub struct DirState {
     /// Files of deleted segments that wait for their removal.
     pub deleted_files: DeletedFiles,
     pub device_cache: DeviceCache,
+    /// The disk has completed a direct write or a flush since the last pulse. A write to the page
+    /// cache does not count, because it also succeeds while the device hangs.
+    pub has_written: bool,
 }
 
 /// The disks as one shard sees them.
@@ -87,6 +90,7 @@ impl DiskState {
             fences: Fences::default(),
             deleted_files: DeletedFiles::default(),
             device_cache: DeviceCache::default(),
+            has_written: false,
         };
         DiskState { dirs: DirIndex::all(dirs).map(state).collect(), ..DiskState::default() }
     }

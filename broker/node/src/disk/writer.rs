@@ -204,6 +204,13 @@ impl DiskWriter {
     pub fn ring_done(&mut self, cx: &mut Context<'_>, op: LogOp, result: io::Result<u32>) {
         let LogOp { log_key, id, begun, ticket, .. } = op;
         note_end(cx, begun, ticket, &result);
+        if result.is_ok()
+            && let Some(hosted) = cx.logs.get(log_key)
+        {
+            let is_direct = hosted.file(op.file).is_some_and(|file| file.is_direct());
+            cx.disk.dirs[hosted.dir].has_written |=
+                begun.kind == DiskKindOf::Flush || (begun.kind == DiskKindOf::Write && is_direct);
+        }
         // Only a write can find the disk full; preallocation is best effort.
         let is_preallocation = begun.kind == DiskKindOf::Other;
         self.log_done(
@@ -248,6 +255,7 @@ impl DiskWriter {
             );
         };
         cx.counters.disk_ended(begun, cx.core.now(), result.as_ref().ok().map(|_| 0));
+        cx.disk.dirs[dir].has_written |= result.is_ok() && begun.kind == DiskKindOf::Flush;
         let result = result.map(|file| {
             if let (Some(file), Some(hosted)) = (file, cx.logs.get_mut(log_key)) {
                 hosted.files.push((segment, file));

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_ids::DirIndex;
+use ringlog_metadata::cluster::fitness::Writes;
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
+use ringlog_shard::process::Thread;
 use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
@@ -22,8 +24,7 @@ pub struct Pulse {
 }
 
 impl Pulse {
-    /// Sends the membership thread a pulse for each log directory, unless one of its logs has made
-    /// no progress since the last tick.
+    /// Sends the membership thread a pulse.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let waiting = cx.logs.in_set(LogSet::NotDurable).into_iter().filter_map(|log_key| {
             let log = &cx.logs.get(log_key)?.partition.log;
@@ -35,11 +36,20 @@ impl Pulse {
         let stuck =
             self.waiting.iter().filter(|(log_key, durable)| before.get(log_key) == Some(durable));
         let stuck: BTreeSet<_> = stuck.map(|(log_key, _)| cx.logs.dir_of(*log_key)).collect();
-        for dir in DirIndex::all(cx.disk.dirs.len()).filter(|dir| !stuck.contains(dir)) {
-            cx.shared
-                .cluster
-                .post(MembershipMessage::Pulse { source: cx.world.shard.index(), dir });
-        }
+        let writes = DirIndex::enumerate(&mut cx.disk.dirs).map(|(dir, state)| {
+            if std::mem::take(&mut state.has_written) {
+                Writes::Completed
+            } else if stuck.contains(&dir) {
+                Writes::Waiting
+            } else {
+                Writes::Idle
+            }
+        });
+        cx.shared.cluster.post(MembershipMessage::Pulse {
+            shard: cx.world.shard,
+            thread: Thread::current(),
+            writes: writes.collect(),
+        });
         resign_where_replaced(cx);
     }
 }

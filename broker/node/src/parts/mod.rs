@@ -27,6 +27,7 @@ use ringlog_partition::replica::{Advanced, WaitsFor};
 use ringlog_partition::slab::{DiskWorkKey, ForwardKey, LogKey, Slab};
 use ringlog_shard::Queue;
 use ringlog_shard::buf::{ReadBuf, Slice};
+use ringlog_storage::journal;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::envelope::EnvelopeRequest;
 
@@ -558,6 +559,8 @@ impl Parts {
             Some(DiskWork::Log(op)) => self.disk.writer.ring_done(cx, op, result),
             Some(DiskWork::Journal(kind, begun, ticket)) => {
                 note_end(cx, begun, Some(ticket), &result);
+                cx.disk.dirs[ticket.dir].has_written |=
+                    result.is_ok() && kind == journal::Kind::Flushed;
                 self.disk.journals.disk_done(cx, ticket.dir, kind, result.map(drop));
             }
             Some(DiskWork::Read { by, ticket, begun }) => {

@@ -179,6 +179,7 @@ async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
         Fault::RollingRestart => return roll(cluster).await,
         Fault::Disk(DiskFault::Flush) => return fail_flushes(cluster, broker, span, random).await,
         Fault::Disk(fault) => machine.fail_disk(fault, random.pick(&[3, 20, 100]), span),
+        Fault::DiskStall if random.percent(30) => machine.disk(0).slow_down(span / 20, span),
         Fault::DiskStall if random.percent(50) => machine.disk(0).stall_device(span),
         Fault::DiskStall => machine.stall_disk(span),
         Fault::ShardStall => machine.stall_a_shard(span),

@@ -96,6 +96,19 @@ fn an_idle_broker_whose_only_disk_fails_is_fenced_until_the_disk_works() {
 }
 
 #[test]
+fn copying_replicas_onto_a_slow_disk_costs_no_leadership() {
+    tell(Setup::DEFAULT, async |story| {
+        create(&story, "led", &[1, 2, 3]).await;
+        story.create_topic("copied", 40, &[2, 1], &[("flush.messages", "1")]).await;
+        story.produce("copied", "first").await;
+        let before = story.partitions("led");
+        story.broker(1).machine.disk(0).slow_down(seconds(1) / 4, seconds(25));
+        assert!(story.produce("copied", &"x".repeat(300_000)).await > seconds(10));
+        assert_eq!(story.partitions("led"), before);
+    });
+}
+
+#[test]
 fn nothing_moves_when_all_disks_fail() {
     tell(Setup::DEFAULT, async |story| {
         create(&story, "orders", &[1, 2, 3]).await;
