@@ -15,9 +15,10 @@ use ringlog_wire::client::encode_request;
 
 use crate::common::cli::{outputs, ringlog};
 use crate::common::client::fetch_request;
+use crate::common::cluster::Cluster;
 use crate::common::process::{Launch, Process, Signal};
 use crate::common::records::{batch, values};
-use crate::common::tls::{Authority, connect, handshake, version_1_and_its_offspring};
+use crate::common::tls::{Authority, connect, handshake, offspring, version_1_and_its_offspring};
 use crate::common::{Client, Dir, eventually, free_ports};
 use crate::configs::{BROKER, alter};
 
@@ -331,6 +332,61 @@ fn a_certificate_of_version_1_is_an_authority_only_if_it_is_self_signed() {
     let broker = site.launch(&[REQUIRED]).start();
     assert!(is_served(broker.address, &site.authority.client(Some(&of_root))));
     assert!(!is_served(broker.address, &site.authority.client(Some(&of_leaf))));
+}
+
+#[test]
+fn a_certificate_of_version_1_is_verified_like_any_other() {
+    let site = Site::new();
+    let authority = &site.authority;
+    site.write("key", &authority.issue_version_1("test", "localhost"));
+    let broker = site.launch(&[REQUIRED]).start();
+    let eve = authority.issue_version_1("test", "eve");
+    let middle = authority.subordinate("middle");
+    for (case, store, is_accepted) in [
+        ("signed by the authority", eve.clone(), true),
+        ("through a chain", middle.issue_version_1("middle", "a") + &middle.pem(), true),
+        ("signed with another key", Authority::new("test").issue_version_1("test", "a"), false),
+        ("as an issuer", offspring("eve", rcgen::KeyPair::from_pem(&eve).unwrap()) + &eve, false),
+    ] {
+        let client = authority.client(Some(&store));
+        assert_eq!(is_served(broker.address, &client), is_accepted, "{case}");
+    }
+    site.write("key", &authority.issue_version_1("test", "elsewhere"));
+    let misnamed = site.launch(&[]).start();
+    assert!(handshake(misnamed.address, &authority.client(None)).is_err());
+}
+
+#[test]
+fn nodes_replicate_with_the_certificates_of_the_usual_recipes_or_do_not_start() {
+    let site = Site::new();
+    let mut cluster = Cluster::new();
+    let prepare = |cluster: &mut Cluster, id: u16, store: String| {
+        let [outside, inside] = [id, id + 3].map(|it| cluster.address(it));
+        cluster.listen = Some(format!("PLAINTEXT://{outside},SSL://{inside}"));
+        cluster.settings = vec![
+            "listener.security.protocol.map=CONTROLLER:SSL".into(),
+            "listener.name.controller.ssl.enabled.protocols=TLSv1.2".into(),
+            "inter.broker.listener.name=SSL".into(),
+            "ssl.client.auth=required".into(),
+            "ssl.endpoint.identification.algorithm=".into(),
+            format!("ssl.keystore.location={}", site.write(&id.to_string(), &store)),
+            format!("ssl.truststore.location={}", site.path("trust")),
+        ];
+    };
+    prepare(&mut cluster, 1, site.authority.subordinate("node").key_store());
+    for words in ["check", ""] {
+        let (code, out, error) = outputs(&mut cluster.command(words, 1, &[1, 2]));
+        assert!(code != 0 && (out + &error).contains("openssl x509 -req"), "{error}");
+    }
+    // `openssl x509 -req` makes the first kind, and `openssl req -x509` the second.
+    let stores = [site.authority.issue_version_1("test", "node"), site.authority.key_store()];
+    for (id, store) in (1..).zip(stores) {
+        prepare(&mut cluster, id, store);
+        cluster.start(id, &[1, 2]);
+    }
+    cluster.await_healthy(2);
+    cluster.cli(1).out("topic create t --partitions 1 --config min.insync.replicas=2");
+    cluster.cli(1).feed("produce t", b"on both nodes\n");
 }
 
 #[test]

@@ -108,6 +108,10 @@ impl ControllerConfig {
             tls: None,
         }
     }
+
+    pub(crate) fn is_own_quorum(&self) -> bool {
+        self.voters.is_empty() && self.bootstrap.is_empty()
+    }
 }
 
 /// Gives a cluster of `nodes` combined nodes as many replicas as it can hold, up to 3, unless the

@@ -380,7 +380,7 @@ impl Config {
     /// Whether this is a single node, or a broker that is the only controller in its Kafka
     /// configuration. Such a node needs no other node to found a cluster or to read the metadata.
     pub fn is_own_quorum(&self) -> bool {
-        self.controller.as_ref().is_some_and(|it| it.voters.is_empty() && it.bootstrap.is_empty())
+        self.controller.as_ref().is_some_and(ControllerConfig::is_own_quorum)
     }
 
     /// The kind of node that this is for its data directory.

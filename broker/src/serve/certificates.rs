@@ -161,11 +161,8 @@ fn certificate_warnings(tls: &Tls, now: i64) -> Vec<String> {
                 it.subject
             ));
         }
-        if material.chain.first().is_some_and(|own| own.is_version_1) {
-            warnings.push(format!(
-                "the certificate of the listener {name} has X.509 version 1, which Ringlog's own \
-                 nodes and tools refuse. Issue it again with a subjectAltName"
-            ));
+        if let Some(error) = material.unsupported_certificate() {
+            warnings.push(format!("for the listener {name}, {}", error.why));
         }
     }
     warnings

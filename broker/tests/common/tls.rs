@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, Issuer,
-    KeyPair, PublicKeyData,
+    KeyPair, PublicKeyData, SigningKey,
 };
 use ringlog_shard::tls::ClientTls;
 use ringlog_shard::tls::rustls::ClientConnection;
@@ -44,6 +44,26 @@ impl Authority {
         key.serialize_pem() + &params.signed_by(&key, &self.0).unwrap().pem()
     }
 
+    /// A key store in PEM with a certificate of X.509 version 1. `issuer` is this authority's name.
+    pub fn issue_version_1(&self, issuer: &str, name: &str) -> String {
+        let key = KeyPair::generate().unwrap();
+        key.serialize_pem() + &version_1(issuer, self.0.key(), name, &key)
+    }
+
+    /// A further authority, whose certificate this one has signed.
+    pub fn subordinate(&self, name: &str) -> Authority {
+        let mut params = named(name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Authority(
+            CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &self.0).unwrap(),
+        )
+    }
+
+    /// A key store in PEM with the authority's own certificate.
+    pub fn key_store(&self) -> String {
+        self.0.key().serialize_pem() + &self.pem()
+    }
+
     /// A client that trusts this authority, and shows the certificate of `key_store`.
     pub fn client(&self, key_store: Option<&str>) -> ClientTls {
         let setting = |name: &str| match name {
@@ -66,31 +86,38 @@ fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     [head, content].concat()
 }
 
-/// Returns a certificate of X.509 version 1 for `CN=subject`, and a key store for `CN=admin` that
-/// was signed with its key. Both are in PEM. The first has no valid signature, which a trust store
-/// does not need. It is built by hand, because rcgen writes only version 3.
-pub fn version_1_and_its_offspring(issuer: &str, subject: &str) -> (String, String) {
+/// A certificate of X.509 version 1 in PEM, built by hand because rcgen writes only version 3.
+fn version_1(issuer: &str, signer: &KeyPair, subject: &str, key: &KeyPair) -> String {
     const SEQUENCE: u8 = 0x30;
     let name = |text: &str| {
         let common_name = der(SEQUENCE, &[&[6, 3, 85, 4, 3], &der(12, &[text.as_bytes()])]);
         der(SEQUENCE, &[&der(0x31, &[&common_name])])
     };
-    let ecdsa_with_sha_256 = der(SEQUENCE, &[&[6, 8, 42, 134, 72, 206, 61, 4, 3, 2]]);
+    let ecdsa_with_sha_384 = der(SEQUENCE, &[&[6, 8, 42, 134, 72, 206, 61, 4, 3, 3]]);
     let validity = der(SEQUENCE, &[&der(23, &[b"200101000000Z"]), &der(24, &[b"29990101000000Z"])]);
-    let key = KeyPair::generate().unwrap();
     let serial = [2, 1, 1];
     let issuer = name(issuer);
     let own = name(subject);
     let public_key = key.subject_public_key_info();
     let fields =
-        der(SEQUENCE, &[&serial, &ecdsa_with_sha_256, &issuer, &validity, &own, &public_key]);
-    let text = STANDARD.encode(der(SEQUENCE, &[&fields, &ecdsa_with_sha_256, &[3, 2, 0, 0]]));
-    let signer = Issuer::new(named(subject), key);
+        der(SEQUENCE, &[&serial, &ecdsa_with_sha_384, &issuer, &validity, &own, &public_key]);
+    let signature = der(3, &[&[0], &signer.sign(&fields).unwrap()]);
+    let text = STANDARD.encode(der(SEQUENCE, &[&fields, &ecdsa_with_sha_384, &signature]));
+    format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
+}
+
+/// Returns a certificate of X.509 version 1 for `CN=subject`, and a key store for `CN=admin` that
+/// was signed with its key. Both are in PEM.
+pub fn version_1_and_its_offspring(issuer: &str, subject: &str) -> (String, String) {
+    let key = KeyPair::generate().unwrap();
+    (version_1(issuer, &key, subject, &key), offspring(subject, key))
+}
+
+/// A key store for `CN=admin` that `CN=issuer` has signed with its `key`.
+pub fn offspring(issuer: &str, key: KeyPair) -> String {
+    let signer = Issuer::new(named(issuer), key);
     let admin = KeyPair::generate().unwrap();
-    (
-        format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n"),
-        admin.serialize_pem() + &named("admin").signed_by(&admin, &signer).unwrap().pem(),
-    )
+    admin.serialize_pem() + &named("admin").signed_by(&admin, &signer).unwrap().pem()
 }
 
 /// Connects, and completes the client's side of the handshake. With TLS 1.3 the broker judges the

@@ -33,8 +33,6 @@ pub struct Certificate {
     pub expires_seconds: i64,
     /// Its alternative names, as `DNS:name` or `IP:address`. Other kinds are left out.
     pub hosts: Vec<String>,
-    /// Whether it has X.509 version 1. Ringlog can show such a certificate, but accepts none.
-    pub is_version_1: bool,
     /// Whether it may sign other certificates. Version 1 cannot say so, and counts as in Java.
     pub(super) is_authority: bool,
     pub(super) issuer: String,
@@ -60,7 +58,6 @@ impl Certificate {
             serial: hex(fields.serial_number().as_bytes()),
             expires_seconds: fields.validity().not_after.to_unix_duration().as_secs() as i64,
             hosts: names.iter().flat_map(|(_, names)| &names.0).filter_map(host).collect(),
-            is_version_1,
             is_authority: constraints.map_or(is_old_root, |(_, it)| it.ca),
             issuer: rfc_2253(fields.issuer())?,
             common_name: common_names.last().and_then(text),

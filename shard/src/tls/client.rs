@@ -15,6 +15,7 @@ use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, Signa
 use super::certificate::Certificate;
 use super::material::{Material, SettingError, WallClock, about, system_certificates};
 use super::trust::Trust;
+use super::version_1::with_version;
 
 /// How to open TLS connections. All clones follow [`ClientTls::replace`].
 #[derive(Clone)]
@@ -132,7 +133,8 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.trust.check_server(own, issuers, now, &self.algorithms)?;
-        let parsed = ParsedCertificate::try_from(own)?;
+        let readable = with_version(own);
+        let parsed = ParsedCertificate::try_from(&readable)?;
         let is_common_name = || match (host, Certificate::parse(own)) {
             (ServerName::DnsName(host), Ok(own)) => own.has_only_common_name(host.as_ref()),
             _ => false,
@@ -149,7 +151,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        verify_tls12_signature(message, &with_version(certificate), signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -158,7 +160,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        verify_tls13_signature(message, &with_version(certificate), signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -9,7 +9,7 @@ pub fn explain(error: &Error) -> &'static str {
             InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
         ) => "the peer does not speak TLS. Check its security protocol and the port",
         Error::NoCertificatesPresented => "the peer has shown no certificate, but one is required",
-        Error::InvalidCertificate(error) => of_certificate(error),
+        Error::InvalidCertificate(why) => of_unsupported(error).unwrap_or(of_certificate(why)),
         Error::AlertReceived(alert) => of_alert(*alert),
         Error::PeerIncompatible(_) => NOTHING_IN_COMMON,
         Error::DecryptError => "a record from the peer cannot be decrypted",
@@ -20,10 +20,24 @@ pub fn explain(error: &Error) -> &'static str {
 const NOTHING_IN_COMMON: &str = "the two sides have no TLS version, cipher suite or signature \
                                  algorithm in common";
 
+/// The reason for `error`, if it is about a kind of certificate that Java accepts.
+pub(super) fn of_unsupported(error: &Error) -> Option<&'static str> {
+    use CertificateError::*;
+    let Error::InvalidCertificate(error) = error else { return None };
+    match error {
+        // rustls passes this error of its verifier on without a variant of its own.
+        Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => Some(
+            "the certificate is an authority's (CA:TRUE), and is not itself in the trust store",
+        ),
+        UnsupportedSignatureAlgorithmContext { .. } => {
+            Some("the certificate is signed with an algorithm that Ringlog refuses, such as SHA-1")
+        }
+        _ => None,
+    }
+}
+
 fn of_certificate(error: &CertificateError) -> &'static str {
     use CertificateError::*;
-    // rustls passes these errors of its verifier on without a variant of their own.
-    let is_other = |name| matches!(error, Other(other) if format!("{other:?}").contains(name));
     match error {
         Expired | ExpiredContext { .. } => "the peer's certificate has expired",
         NotValidYet | NotValidYetContext { .. } => {
@@ -38,14 +52,6 @@ fn of_certificate(error: &CertificateError) -> &'static str {
         InvalidPurpose | InvalidPurposeContext { .. } => {
             "the extended key usage of the peer's certificate does not allow this use. A broker's \
              certificate needs both serverAuth and clientAuth"
-        }
-        _ if is_other("UnsupportedCertVersion") => {
-            "the peer's certificate has X.509 version 1, which Ringlog does not accept. Issue it \
-             again with an extension, such as subjectAltName"
-        }
-        _ if is_other("CaUsedAsEndEntity") => {
-            "the peer shows an authority's certificate as its own, which Ringlog does not accept. \
-             Issue one with basicConstraints=CA:FALSE"
         }
         _ => "the peer's certificate is malformed, or uses an algorithm that is not supported",
     }

@@ -13,6 +13,7 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 use super::certificate::Certificate;
 use super::stores::{self, Passwords, Store, StoreError};
 use super::trust::Trust;
+use super::{failure, version_1};
 use crate::seam;
 
 const CIPHER_SUITES: &str = "ssl.cipher.suites";
@@ -125,6 +126,7 @@ impl Material {
         let provider = Arc::new(CryptoProvider {
             cipher_suites: cipher_suites(&given(CIPHER_SUITES).unwrap_or_default())
                 .map_err(about(CIPHER_SUITES))?,
+            signature_verification_algorithms: version_1::algorithms(),
             ..aws_lc_rs::default_provider()
         });
         let mut versions =
@@ -170,13 +172,27 @@ impl Material {
     /// Whether a client with this trust store accepts a server with this key store, apart from
     /// its host name. The nodes of a cluster usually have the same trust store.
     pub fn trusts_itself(&self) -> bool {
+        self.judge_itself().is_some_and(|verdict| verdict.is_ok())
+    }
+
+    /// Why nodes with this trust store refuse this key store's certificate although Java accepts
+    /// it, with the command that mends it.
+    pub fn unsupported_certificate(&self) -> Option<SettingError> {
+        // The other nodes may have a self-signed certificate in their trust stores.
+        self.chain.first().filter(|own| own.issuer != own.subject)?;
+        let why = failure::of_unsupported(&self.judge_itself()?.err()?)?;
+        Some(about(KEY_STORE)(format!(
+            "other nodes would refuse this one: {why}. Sign its request again with `openssl x509 \
+             -req -sha256 -copy_extensions copy -extfile <(echo basicConstraints=CA:FALSE) -days \
+             365 -CA ca.pem -CAkey ca.key -in node.csr -out node.crt`"
+        )))
+    }
+
+    fn judge_itself(&self) -> Option<Result<(), rustls::Error>> {
         let chain: Vec<_> = self.chain.iter().map(|it| CertificateDer::from(&it.der[..])).collect();
-        let (Some((own, issuers)), Some(trust)) = (chain.split_first(), &self.trust) else {
-            return false;
-        };
-        trust
-            .check_server(own, issuers, now(), &self.provider.signature_verification_algorithms)
-            .is_ok()
+        let (own, issuers) = chain.split_first()?;
+        let algorithms = &self.provider.signature_verification_algorithms;
+        Some(self.trust.as_ref()?.check_server(own, issuers, now(), algorithms))
     }
 }
 

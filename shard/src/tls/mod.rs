@@ -23,6 +23,7 @@ mod stores;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod version_1;
 
 pub use rustls;
 

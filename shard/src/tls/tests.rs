@@ -97,7 +97,7 @@ fn a_subject_is_written_as_java_writes_it() {
 #[test]
 fn the_stores_of_openssl_and_keytool_are_read_with_their_password_only() {
     for key in ["aes.key", "3des.key"] {
-        assert!(load_pem(key, "version-1.crt", "sesame").unwrap().chain[0].is_version_1);
+        assert_eq!(load_pem(key, "version-1.crt", "sesame").unwrap().chain.len(), 1);
         let error = load_pem(key, "version-1.crt", "hunter2").map(drop).unwrap_err().to_string();
         assert!(error.contains("cannot be decrypted") && !error.contains("hunter2"), "{error}");
     }

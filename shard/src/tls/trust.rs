@@ -1,8 +1,9 @@
 //! Decides which certificates a trust store accepts.
 //!
-//! Invariant: only a certificate authority vouches for other certificates. Any other entry of the
-//! store is *pinned*: it is accepted as a peer's own certificate, and nothing that its key has
-//! signed is. Otherwise a pinned client could issue itself a certificate with any name.
+//! Every entry of the store is *pinned*: it is accepted as a peer's own certificate.
+//!
+//! Invariant: only a certificate authority vouches for other certificates. Otherwise a pinned
+//! client could issue itself a certificate with any name.
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ use rustls::{
 
 use super::certificate::Certificate;
 use super::stores::StoreError;
+use super::version_1::with_version;
 
 /// The contents of a trust store.
 #[derive(Debug)]
@@ -32,14 +34,13 @@ pub(super) struct Trust {
 impl Trust {
     /// Sorts the certificates of a store. The error says that none of them is usable.
     pub(super) fn new(certificates: &[Certificate]) -> Result<Trust, StoreError> {
-        let (signers, pinned): (Vec<_>, Vec<_>) =
-            certificates.iter().cloned().partition(|it| it.is_authority);
-        let mut authorities = RootCertStore::empty();
-        authorities.add_parsable_certificates(signers.into_iter().map(|it| it.der.into()));
-        if authorities.is_empty() && pinned.is_empty() {
+        if certificates.is_empty() {
             return Err(StoreError::NoCertificate);
         }
-        Ok(Trust { authorities: Arc::new(authorities), pinned })
+        let signers = certificates.iter().filter(|it| it.is_authority);
+        let mut authorities = RootCertStore::empty();
+        authorities.add_parsable_certificates(signers.map(|it| it.der[..].into()));
+        Ok(Trust { authorities: Arc::new(authorities), pinned: certificates.to_vec() })
     }
 
     /// The verdict on a certificate that is pinned, or `None` if it is not.
@@ -57,7 +58,8 @@ impl Trust {
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), Error> {
         self.judge_pinned(own).unwrap_or_else(|| {
-            let own = ParsedCertificate::try_from(own)?;
+            let own = with_version(own);
+            let own = ParsedCertificate::try_from(&own)?;
             let roots = &self.authorities;
             verify_server_cert_signed_by_trust_anchor(&own, roots, issuers, now, algorithms.all)
         })
@@ -94,8 +96,11 @@ impl ClientCertVerifier for ClientVerifier {
 
     /// A Java client shows only a certificate of one of these issuers, unless the list is empty.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        let verifier = self.by_authorities.as_ref().filter(|_| self.trust.pinned.is_empty());
-        verifier.map_or(&[], |it| it.root_hint_subjects())
+        let has_only_authorities = self.trust.pinned.iter().all(|it| it.is_authority);
+        match &self.by_authorities {
+            Some(verifier) if has_only_authorities => verifier.root_hint_subjects(),
+            _ => &[],
+        }
     }
 
     fn verify_client_cert(
@@ -106,7 +111,7 @@ impl ClientCertVerifier for ClientVerifier {
     ) -> Result<ClientCertVerified, Error> {
         match (self.trust.judge_pinned(own), &self.by_authorities) {
             (Some(verdict), _) => verdict.map(|()| ClientCertVerified::assertion()),
-            (None, Some(verifier)) => verifier.verify_client_cert(own, issuers, now),
+            (None, Some(verifier)) => verifier.verify_client_cert(&with_version(own), issuers, now),
             (None, None) => Err(CertificateError::UnknownIssuer.into()),
         }
     }
@@ -117,7 +122,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        verify_tls12_signature(message, &with_version(certificate), signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -126,7 +131,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        verify_tls13_signature(message, &with_version(certificate), signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

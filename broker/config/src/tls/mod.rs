@@ -87,6 +87,7 @@ pub(super) fn resolve(
     report: &mut Report,
 ) -> Tls {
     let has_peers = controller.as_ref().is_none_or(|own| own.address.is_some());
+    let is_own_quorum = controller.as_ref().is_some_and(|own| own.is_own_quorum());
     let controller_name = listeners::controller_name(sources);
     let mut uses: Vec<(&str, SecurityProtocol, Use)> = Vec::new();
     for Listener { name, protocol, .. } in listeners {
@@ -120,13 +121,19 @@ pub(super) fn resolve(
     let mut tls = Tls::default();
     for (name, protocol, used) in uses {
         let settings = Settings::new(name, protocol, statics.clone());
-        match ListenerTls::load(settings, used) {
-            Ok(listener) => tls.0.push(Arc::new(listener)),
-            Err(SettingError { setting, why }) => {
-                let given = sources.setting_of_listener(name, setting);
-                let place = given.map_or(setting.to_string(), |given| given.origin.place);
-                report.problem(place, format!("for the listener {name}, {why}"));
+        let problem = match ListenerTls::load(settings, used) {
+            Ok(listener) => {
+                let material = listener.state().material;
+                tls.0.push(Arc::new(listener));
+                let is_shown_to_nodes = used.accepts && used.connects && !is_own_quorum;
+                if is_shown_to_nodes { material.unsupported_certificate() } else { None }
             }
+            Err(problem) => Some(problem),
+        };
+        if let Some(SettingError { setting, why }) = problem {
+            let given = sources.setting_of_listener(name, setting);
+            let place = given.map_or(setting.to_string(), |given| given.origin.place);
+            report.problem(place, format!("for the listener {name}, {why}"));
         }
         if name != HTTPS_LISTENER {
             warn_of_ignored_client_auth(sources, name, protocol, report);
