@@ -278,6 +278,35 @@ fn a_cluster_is_healthy_again_only_when_a_new_disk_has_its_vote() {
 }
 
 #[test]
+fn disks_are_replaced_in_turn_with_kafkas_list_of_voters() {
+    let mut cluster = Cluster::new();
+    let voters = [1, 2, 3].map(|id| format!("{id}@{}", cluster.controller_address(id))).join(",");
+    let text = format!(
+        "process.roles=broker,controller\ncontroller.quorum.voters={voters}\n\
+         default.replication.factor=3\nbroker.session.timeout.ms={}",
+        cluster.session_ms
+    );
+    cluster.dir.write("server.properties", &text);
+    let config = format!("--config {}/server.properties", cluster.dir.path().display());
+    for id in 1..=3 {
+        cluster.spawn(&config, id, &[]);
+    }
+    cluster.await_healthy(3);
+    let topic = cluster.client(1).create("orders", PARTITIONS);
+    cluster.write(&topic, "before");
+    for id in [1, 2] {
+        cluster.kill(id);
+        fs::remove_dir_all(cluster.data(id)).unwrap();
+        cluster.spawn(&config, id, &[]);
+        let probe = || http::get(cluster.http_address(id), "/caught-up");
+        wait_until("the probe", || probe().is_ok_and(|(status, _)| status == 200));
+    }
+    cluster.kill(3);
+    cluster.write(&topic, "after");
+    cluster.assert_holds(&topic, &["before", "after"]);
+}
+
+#[test]
 fn a_broker_without_a_bucket_gets_no_replica_of_a_tiered_topic() {
     const TIERED: &str = "remote.storage.enable=true";
     let mut cluster = Cluster::new();

@@ -36,6 +36,7 @@ use std::time::Duration;
 
 pub use directory::absolute;
 use ringlog_metadata::access::Authorizer;
+use ringlog_metadata::config_value::is_true;
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::topic_config::{ConfigSources, DURABILITY};
 use ringlog_metadata::{describe, rules};
@@ -281,21 +282,22 @@ impl Membership {
         let listed = role.listed_address(node_id);
         let (mut controllers, own) = role.into_controllers();
         let is_broker = own.as_ref().is_none_or(|own| own.is_broker);
-        let by_flag = own.as_ref().filter(|own| own.is_from_flag && own.is_broker);
+        let combined = own.as_ref().filter(|own| own.has_own_defaults && own.is_broker);
         let (listeners, inter_broker) = if is_broker {
-            listeners::resolve(sources, by_flag.and(listed.as_ref()).map(|it| &*it.host), report)
+            listeners::resolve(sources, combined.and(listed.as_ref()).map(|it| &*it.host), report)
         } else {
             listeners::check_controller_protocol(sources, report);
             Default::default()
         };
         let mut defaults = settings::resolve(sources, own.is_some(), report);
-        if let Some(own) = by_flag {
+        if let Some(own) = combined {
             cluster::replicate_by_default(&mut defaults, own.voters.len());
         }
         // Without its own address among the voters, the problem has been reported already.
-        let own = own.filter(|own| !own.is_from_flag || listed.is_some());
+        let own =
+            own.filter(|own| own.voters.is_empty() && !own.has_own_defaults || listed.is_some());
         let mut controller = own.and_then(|own| {
-            let ControllerRole { voters, bootstrap, is_from_flag, .. } = own;
+            let ControllerRole { voters, bootstrap, .. } = own;
             let controller = listeners::of_controller(sources, listed.as_ref(), report)?;
             let address = controller.address?;
             let other = listeners.iter().find(|it| listeners::overlap(it.address, address));
@@ -304,8 +306,8 @@ impl Membership {
                     format!("the controller and the broker's listener {name} have the same port");
                 report.problem(sources.origins.of("--listen"), why);
             }
-            let auto_join = defaults.text("controller.quorum.auto.join.enable");
-            let joins_voters = is_from_flag || auto_join.eq_ignore_ascii_case("true");
+            let auto_join = sources.setting("controller.quorum.auto.join.enable");
+            let joins_voters = auto_join.map_or(!voters.is_empty(), |it| is_true(&it.value));
             Some(ControllerConfig { voters, bootstrap, joins_voters, ..controller })
         });
         if is_single_node {

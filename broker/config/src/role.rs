@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use ringlog_wire::Address;
 
 use crate::listeners::{is_own_controller, of_controller};
-use crate::origin::{Given, Report};
+use crate::origin::{Given, Report, WrittenFor};
 use crate::sources::{Sources, overrides};
 
 const ROLES: &str = "process.roles";
@@ -62,8 +62,9 @@ pub(crate) struct ControllerRole {
     pub is_broker: bool,
     pub voters: BTreeMap<i32, Address>,
     pub bootstrap: Vec<Address>,
-    /// Whether the voters come from `--voters`, and not from Kafka's settings.
-    pub is_from_flag: bool,
+    /// Whether the voters were given to Ringlog. A configuration that was written for Kafka keeps
+    /// Kafka's defaults for replicas and listeners.
+    pub has_own_defaults: bool,
 }
 
 /// One item of a list of controllers. Only voters have ids.
@@ -130,17 +131,20 @@ pub(crate) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Repo
     let [voters, bootstrap] = if is_from_flag || join.is_some() { [voters, join] } else { lists };
     let voters = voters.map(|given| (parse(&given, true, report), given));
     let bootstrap = bootstrap.map(|given| (parse(&given, false, report), given));
+    let has_voters = voters.is_some();
     let lists: Vec<_> = voters.into_iter().chain(bootstrap).collect();
-    if has("controller") || is_from_flag && roles.is_none() {
-        if is_broker && !is_from_flag && is_only_controller(sources, node_id, &lists) {
+    if has("controller") || has_voters && roles.is_none() {
+        let mut settings = sources.effective_settings();
+        let has_own_defaults = is_from_flag
+            || has_voters
+                && settings.any(|it| it.name == VOTERS && it.written_for == WrittenFor::Ringlog);
+        if has("broker") && !has_own_defaults && is_only_controller(sources, node_id, &lists) {
             return only_controller(sources, lists);
         }
-        let role = ControllerRole { is_broker, is_from_flag, ..Default::default() };
+        let role = ControllerRole { is_broker, has_own_defaults, ..Default::default() };
         return controller(role, node_id, lists, report);
     }
-    let Some(roles) = &roles else {
-        return without_roles(sources, lists.first().map(|(_, given)| given), report);
-    };
+    let Some(roles) = &roles else { return without_roles(sources, lists, report) };
     if lists.is_empty() {
         let why = format!("a broker needs its controllers. Set {BOOTSTRAP} or {VOTERS}");
         report.problem(&roles.origin, why);
@@ -183,13 +187,13 @@ fn controller(
         );
     }
     for (controllers, given) in lists {
-        let has_node = controllers.is_empty() || controllers.iter().any(|it| it.id == node_id);
+        let ids: Vec<i32> = controllers.iter().filter_map(|it| it.id).collect();
         if node_id.is_none() {
             report.problem(
                 &given.origin,
                 "a node of a cluster needs its own id. Give --node-id or set node.id",
             );
-        } else if role.is_from_flag && !has_node {
+        } else if !ids.is_empty() && node_id.is_some_and(|id| !ids.contains(&id)) {
             let why = "this list does not have this node's id. Add the node to the list, or give \
                        --roles broker to make it only a broker";
             report.problem(&given.origin, why);
@@ -223,13 +227,13 @@ fn member(controllers: impl IntoIterator<Item = Controller>) -> Role {
 }
 
 /// Without `process.roles` the node runs alone, unless something shows that it has a cluster.
-fn without_roles(sources: &Sources, quorum: Option<&Given>, report: &mut Report) -> Role {
-    if let Some(quorum) = quorum {
-        let why = format!(
-            "{ROLES} is missing. Set it to broker to join these controllers, or to \
-             broker,controller to be one of them"
-        );
-        report.problem(&quorum.origin, why);
+fn without_roles(
+    sources: &Sources,
+    lists: Vec<(Vec<Controller>, Given)>,
+    report: &mut Report,
+) -> Role {
+    if !lists.is_empty() {
+        return member(lists.into_iter().flat_map(|(controllers, _)| controllers));
     } else if let Some(zookeeper) = sources.setting("zookeeper.connect") {
         let why = "Ringlog cannot join a cluster that uses ZooKeeper. Migrate the cluster to KRaft \
                    first, or remove this setting to run a new single node";

@@ -250,6 +250,35 @@ fn the_list_of_voters_is_enough_to_configure_a_node() {
 }
 
 #[test]
+fn an_option_and_its_setting_mean_the_same() {
+    const THREE: &str = "1@127.0.0.1:9093,2@127.0.0.2:9093,3@127.0.0.3:9093";
+    let meaning = |words: String| {
+        let it = resolve("", &words).unwrap();
+        let replicas = it.defaults.default_replication_factor;
+        let node = (it.node_id, it.is_broker, it.log_dirs, it.listeners, it.durability);
+        format!("{node:?} {:?} {:?} {replicas}", it.controller, it.cluster)
+    };
+    for (option, setting, value, more) in [
+        ("voters", "controller.quorum.voters", THREE, "--node-id=2"),
+        ("voters", "controller.quorum.voters", THREE, "--node-id=2 --roles=controller"),
+        ("voters", "controller.quorum.voters", THREE, "--node-id=4 --roles=broker"),
+        ("voters", "controller.quorum.voters", "1@127.0.0.1:9093", "--node-id=1"),
+        ("join", "controller.quorum.bootstrap.servers", "a:1", "--node-id=4"),
+        ("roles", "process.roles", "controller", "--node-id=1 --voters=1@127.0.0.1:9093"),
+        ("node-id", "node.id", "5", ""),
+        ("data-dir", "log.dirs", "/a,/b", ""),
+        ("listen", "listeners", "PLAINTEXT://:5", ""),
+        ("durability", DURABILITY, "synced", ""),
+    ] {
+        let of_option = meaning(format!("--{option}={value} {more}"));
+        assert_eq!(meaning(format!("--set={setting}={value} {more}")), of_option);
+    }
+    let config = resolve(COMBINED, "KAFKA_CONTROLLER_QUORUM_VOTERS=7@a:1,8@b:1,9@c:1").unwrap();
+    assert!(config.controller.unwrap().joins_voters);
+    assert_eq!(config.defaults.default_replication_factor, 1, "Kafka's files keep its defaults");
+}
+
+#[test]
 fn a_members_settings_never_start_a_single_node() {
     let member = "process.roles=broker\nnode.id=2\n";
     let of = |words| controllers(member, words).unwrap();
@@ -265,12 +294,8 @@ fn a_members_settings_never_start_a_single_node() {
         "server.",
         "node.id",
     );
-    assert_refused(
-        "",
-        "--set=controller.quorum.voters=5@a:1",
-        "--set ",
-        "process.roles is missing",
-    );
+    assert_refused("", "--set=controller.quorum.voters=5@a:1", "--set ", "needs its own id");
+    assert_refused("", "KAFKA_CONTROLLER_QUORUM_VOTERS=5@a:1", "KAFKA_", "needs its own id");
     assert_refused("", "KAFKA_ZOOKEEPER_CONNECT=zk:2181", "KAFKA_ZOOKEEPER_CONNECT: ", "KRaft");
     assert_refused("process.roles=brokers", "", "server.properties:1: ", "broker,controller");
     assert_refused("default.replication.factor=3", "", "server.properties:1: ", "single node");

@@ -188,10 +188,19 @@ pub fn ready(survey: &Survey) -> Verdict {
     Verdict::of(survey, READINESS_CHECKS, "ready")
 }
 
-/// Whether this process is ready, its replicas are in sync, and the others can find it. Then the
-/// next node may restart.
+/// Whether this process is ready, its replicas are in sync, its controller has its vote, and the
+/// others can find it. Then the next node may restart.
 pub fn caught_up(survey: &Survey) -> Verdict {
-    Verdict::of(survey, &[READINESS_CHECKS, &[new_address, replicas_behind]].concat(), "caught up")
+    let checks = [READINESS_CHECKS, &[new_address, replicas_behind, missing_vote]].concat();
+    Verdict::of(survey, &checks, "caught up")
+}
+
+fn missing_vote(survey: &Survey) -> Vec<String> {
+    problem_if(
+        survey.status.controller.as_ref().is_some_and(|it| it.is_vote_missing),
+        "This controller has not caught up with the metadata log, or is not a voter yet. Do not \
+         stop another controller. If this lasts, see /health.",
+    )
 }
 
 fn new_address(survey: &Survey) -> Vec<String> {

@@ -149,7 +149,8 @@ const BROKERS: &[(&str, &str)] = &[
      "The names of the listeners that belong to controllers. A controller of a cluster opens the \
       first one."),
     ("controller.quorum.auto.join.enable",
-     "Whether a controller that is not a voter asks to become one. --voters enables this."),
+     "Whether a controller that is not a voter asks to become one. Unless this is set, it does so \
+      if --voters or controller.quorum.voters lists it."),
     ("controller.quorum.bootstrap.servers",
      "The addresses at which the broker looks for the cluster's controllers."),
     ("controller.quorum.election.timeout.ms",

@@ -54,6 +54,8 @@ pub struct ControllerStatus {
     pub is_active: bool,
     /// Whether it is one of the quorum's voters.
     pub is_voter: bool,
+    /// Whether the quorum should have its vote, and cannot rely on it.
+    pub is_vote_missing: bool,
     /// Whether it has stopped after an error.
     pub has_failed: bool,
     /// Whether that error is a metadata log that contradicts those of other controllers.

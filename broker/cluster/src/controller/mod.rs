@@ -341,7 +341,8 @@ impl ControllerThread {
         let voteless = (!quorum.is_voter() && quorum.has_live_leader()).then(|| {
             "This controller is not a voter. That is normal for some seconds after its first \
              start. If another running node has its id, stop this one. If it was removed, stop it, \
-             or let it join again with an empty data directory."
+             or let it join again with an empty data directory. A node joins by itself only if its \
+             list of voters names it, or with controller.quorum.auto.join.enable=true."
                 .to_string()
         });
         self.failure
@@ -374,6 +375,7 @@ impl ControllerThread {
             is_alone: self.is_alone,
             is_active: self.was_active,
             is_voter: quorum.is_voter(),
+            is_vote_missing: self.failure.is_some() || self.node.is_vote_missing(),
             has_failed: self.failure.is_some(),
             has_diverged: self.failure.is_some() && quorum.has_diverged(),
             is_comparing: self.failure.is_none()

@@ -108,6 +108,14 @@ impl ControllerNode {
         self.is_loaded
     }
 
+    /// Whether the quorum should have this node's vote, and cannot rely on it yet.
+    pub fn is_vote_missing(&self) -> bool {
+        let quorum = &self.quorum;
+        let should_vote = quorum.voters().iter().any(|it| it.id == self.node.id)
+            || self.joins_voters && !quorum.is_or_was_voter();
+        !self.is_loaded || quorum.has_lost_records() || should_vote && !quorum.is_committed_voter()
+    }
+
     /// The settings of this node and of the committed metadata.
     pub fn config_sources(&self) -> ConfigSources<'_> {
         ConfigSources {

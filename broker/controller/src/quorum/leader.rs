@@ -359,6 +359,12 @@ impl Quorum {
         Some([voters.collect(), observers.map(|(key, it)| state(*key, Some(*it))).collect()])
     }
 
+    /// Whether this node is a voter, and no change of the voters can still undo that.
+    pub fn is_committed_voter(&self) -> bool {
+        let previous = self.voters.being_replaced(self.high_watermark);
+        self.is_voter() && previous.is_none_or(|all| all.iter().any(|it| it.is(self.config.me)))
+    }
+
     /// Whether this node is a voter, or was one until it was removed. That is not so if another
     /// directory has taken its place.
     pub fn is_or_was_voter(&self) -> bool {
