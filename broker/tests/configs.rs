@@ -662,30 +662,16 @@ fn internal_segment_bytes_makes_small_segments() {
 }
 
 #[test]
-fn a_batch_limit_that_the_memory_cannot_serve_is_refused_with_the_figures_that_would_work() {
-    use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
-    let broker = Broker::start();
+fn a_generous_batch_limit_is_accepted_and_obeyed_with_little_memory() {
+    let generous = "message.max.bytes=2147483647";
+    let options = Options { memory: "32M", set: vec![generous], ..Options::default() };
+    let broker = Broker::start_with(options);
     let mut client = broker.client();
-    let create = |name, bytes| requests::create_topic(name, 1, -1, [("max.message.bytes", bytes)]);
-    let mut request = create("t", "33554432");
-    request.topics.extend(create("huge", "33554433").topics);
-    let response: CreateTopicsResponse = client.call(&create_topics::API, 7, &request);
-    let results: Vec<_> = response.topics.iter().map(|it| (&*it.name, it.error_code)).collect();
-    assert_eq!(results, [("t", ErrorCode::None), ("huge", ErrorCode::InvalidConfig)]);
-    for (name, code) in [("t", ErrorCode::TopicAlreadyExists), ("u", ErrorCode::InvalidConfig)] {
-        let refusal = client.try_create_with(name, 1, &[("max.message.bytes", "99000000")]);
-        assert_eq!(refusal.unwrap_err().errors(), [code]);
-    }
-    for (kind, name, setting) in
-        [(TOPIC, "t", "max.message.bytes=2147483647"), (BROKER, "", "message.max.bytes=2147483647")]
-    {
-        let (code, why) = alter(&mut client, kind, name, &[setting]);
-        assert_eq!(code, ErrorCode::InvalidConfig);
-        assert!(why.unwrap().ends_with("at most 33554432, or start the broker with --memory 200M"));
-    }
-    // A stored value neither stops a start with less memory, nor later changes that repeat it.
-    let broker = Broker::start_on(broker.stop(), Options { memory: "32M", ..Options::default() });
-    set(&mut broker.client(), TOPIC, "t", &["max.message.bytes=33554432", "retention.ms=5"]);
+    set(&mut client, BROKER, "", &[generous]);
+    let topic = client.try_create_with("t", 1, &[("max.message.bytes", "99000000")]).unwrap();
+    set(&mut client, TOPIC, "t", &["max.message.bytes=2147483647"]);
+    client.append(&topic, 0, batch(&[&vec![7; 40 << 20]]));
+    assert!(client.fetch(&topic, 0, 0).records.unwrap().len() > 40 << 20);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use ringlog_controller::decisions::alter::{
     check_cordon_support, check_repetitions,
 };
 use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
-use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_metadata::image::RESOURCE_BROKER;
 use ringlog_metadata::{InvalidSetting, MetadataError};
 use ringlog_wire::api::alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
 use ringlog_wire::api::incremental_alter_configs::{
@@ -45,24 +45,6 @@ fn check_cordons(world: &World, change: &ResourceChange) -> Result<(), MetadataE
     checked.map_err(|why| MetadataError::new(ErrorCode::InvalidRequest, why))
 }
 
-/// Checks that this broker has the memory for a new limit on the size of batches. A stored value
-/// passes, because tools repeat it when they change other settings.
-fn check_batch_limit(world: &World, change: &ResourceChange) -> Result<(), MetadataError> {
-    let setting = match change.kind {
-        RESOURCE_TOPIC => "max.message.bytes",
-        RESOURCE_BROKER => "message.max.bytes",
-        _ => return Ok(()),
-    };
-    let stored = || world.image.configs_of(change.kind, change.name.as_ref().ok()?)?.get(setting);
-    match change.changes.iter().find(|(name, ..)| name == setting) {
-        Some((_, Op::Set, Some(value))) if stored() != Some(value) => {
-            let checked = world.config.check_batch_limit(setting, value);
-            checked.map_err(|why| MetadataError::new(ErrorCode::InvalidConfig, why))
-        }
-        _ => Ok(()),
-    }
-}
-
 impl Checked {
     fn new(
         world: &World,
@@ -73,7 +55,6 @@ impl Checked {
             once.and_then(|()| check_before_forwarding(change))?;
             check_cordons(world, change)?;
             check_cordon_support(&world.image, change)?;
-            check_batch_limit(world, change)?;
             Ok(change.name.clone().expect("a resource with an invalid name is refused"))
         };
         Checked {

@@ -545,16 +545,6 @@ impl Config {
         self.memory_per_shard / memory::WINDOW_MEMORY_SHARE
     }
 
-    /// Checks a new `value` of `message.max.bytes` or `max.message.bytes`, which is the `name`.
-    ///
-    /// # Errors
-    /// The broker has too little memory for such batches. The message says what would work.
-    pub fn check_batch_limit(&self, name: &str, value: &str) -> Result<(), InvalidValue> {
-        // Dividing the memory among the shards has dropped a remainder.
-        let memory = (self.memory_per_shard * self.shards as u64).next_multiple_of(1 << 10);
-        memory::check_batch_limit(&self.defaults, memory, name, value)
-    }
-
     /// The listener with this id.
     pub fn listener(&self, id: ListenerId) -> &Listener {
         &self.listeners[usize::from(id.0)]
@@ -763,9 +753,8 @@ mod tests {
             resolve(Flags { memory: Some(memory.into()), shards: Some(3), set, ..Flags::default() })
         };
         let unlimited = "message.max.bytes=2147483647";
-        assert!(with("199M", unlimited).unwrap_err().to_string().ends_with("--memory 200M"));
-        let enough = with("200M", unlimited).unwrap();
-        assert_eq!(enough.check_batch_limit("max.message.bytes", "2147483647"), Ok(()));
+        assert!(with("199M", unlimited).unwrap().warnings[0].ends_with("--memory 200M"));
+        assert_eq!(with("200M", unlimited).unwrap().warnings, [""; 0]);
         let window = "replica.fetch.response.max.bytes=10485760";
         assert!(with("200M", window).unwrap().warnings[0].ends_with("--memory 480M"));
         assert_eq!(with("480M", window).unwrap().warnings, [""; 0]);

@@ -1,7 +1,6 @@
 //! Checks that the shards and the settings fit into `--memory`. Each message names the figures that
 //! would work.
 
-use ringlog_metadata::config_value::trim;
 use ringlog_metadata::defaults::BrokerDefaults;
 
 use crate::error::{InvalidValue, invalid};
@@ -56,29 +55,7 @@ pub(crate) fn per_shard(memory: u64, shards: usize) -> Result<u64, InvalidValue>
     ))
 }
 
-/// Checks a limit on the size of batches. A batch takes twice its size on its way through a broker.
-/// A `value` that is not a size passes, because the check of its type has the better message.
-pub(crate) fn check_batch_limit(
-    defaults: &BrokerDefaults,
-    memory: u64,
-    name: &str,
-    value: &str,
-) -> Result<(), InvalidValue> {
-    let limit = trim(value).parse::<i32>().unwrap_or(0).max(0) as u64;
-    let needed = 2 * limit.min(defaults.socket_request_max_bytes as u64);
-    if needed <= memory {
-        return Ok(());
-    }
-    Err(invalid!(
-        "{name}={limit} needs more than the broker's {} MiB of memory. Set it to at most {}, or \
-         start the broker with {}",
-        memory >> 20,
-        memory / 2,
-        option_for(needed)
-    ))
-}
-
-/// Refuses the static settings that cannot work, and warns of those that the memory overrides.
+/// Warns of the static settings that ask for more than the memory.
 pub(crate) fn check_settings(
     sources: &Sources,
     defaults: &BrokerDefaults,
@@ -88,8 +65,17 @@ pub(crate) fn check_settings(
 ) {
     const BATCH: &str = "message.max.bytes";
     const WINDOW: &str = "replica.fetch.response.max.bytes";
-    if let Some(given) = sources.setting(BATCH) {
-        report.check(&given.origin, check_batch_limit(defaults, memory, BATCH, &given.value));
+    // A batch takes twice its size on its way through a broker.
+    let needed = 2 * defaults.number(BATCH).min(defaults.socket_request_max_bytes.into()) as u64;
+    if needed > memory
+        && let Some(given) = sources.setting(BATCH)
+    {
+        let why = format!(
+            "the largest batches that this permits would make the broker exceed its memory for a \
+             moment. If producers send such batches, give {}",
+            option_for(needed)
+        );
+        report.warn(given.origin, why);
     }
     let windows = WINDOW_MEMORY_SHARE * shards as u64;
     let needed = defaults.number(WINDOW) as u64 * windows;
