@@ -132,6 +132,9 @@ impl Starting {
         let data = create_directory(&config)?;
         let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
         let (lock, contents, further) = take_directory(&data, &config)?;
+        if contents.is_none() {
+            steps::run_steps(&data, &[datadir::blank_step()]).map_err(in_dir(&config))?;
+        }
         let lock = Arc::new(lock);
         let space = Arc::new(DiskSpace::new(data.clone()));
         space.release_if_short();

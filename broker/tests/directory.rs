@@ -34,7 +34,7 @@ fn directories_of_others_are_refused_untouched() {
     let kafka = "version=1\ncluster.id=4L6g3nShT-eMCtK--X86sw\nnode.id=1\n";
     // (files in the directory, texts that the error message must contain)
     let cases: [(Files, &[&str]); 5] = [
-        (&[("holiday.txt", "photos")], &["holiday.txt", "Nothing was touched"]),
+        (&[("holiday/1.jpg", "photo")], &["holiday", "Nothing was touched"]),
         (&[("t-0/00000000000000000000.log", "")], &["t-0", "Nothing was touched"]),
         (&[("meta.properties", kafka)], &["Apache broker", "Nothing was touched"]),
         (

@@ -260,6 +260,25 @@ fn a_node_of_a_cluster_can_do_without_its_first_directory() {
 }
 
 #[test]
+fn stray_files_in_new_volumes_are_ignored_and_a_stale_clean_marker_is_removed() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    for path in &paths {
+        fs::create_dir(path).unwrap();
+        fs::write(format!("{path}/clusterID"), "mine").unwrap();
+        let marker = r#"{"version":0,"brokerEpoch":5}"#;
+        fs::write(format!("{path}/.kafka_cleanshutdown"), marker).unwrap();
+    }
+    let mut cluster = Cluster::new();
+    cluster.spawn("--roles controller", 1, &[1]);
+    start_third(&mut cluster, &[1], &paths);
+    for path in &paths {
+        assert_eq!(fs::read(format!("{path}/clusterID")).unwrap(), b"mine");
+        assert_eq!(names(path, ".kafka_cleanshutdown"), [""; 0]);
+    }
+}
+
+#[test]
 fn a_single_node_cannot_do_without_its_first_directory() {
     let root = Dir::empty();
     let paths = three(&root);

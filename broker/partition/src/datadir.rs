@@ -17,7 +17,8 @@
 //! ```
 //!
 //! Invariants:
-//! - A directory that is neither empty nor ours is refused before anything in it is touched.
+//! - An unformatted directory that has subdirectories, or the state of a broker, is refused before
+//!   anything in it is touched. Other files are ignored, as in Kafka.
 //! - Formatting is a list of atomic steps. An interrupted format is recognised and restarted, which
 //!   is safe because no data is written until `state=ready` is durable.
 //! - The clean marker is read, then removed durably, before any log is opened; it is written last.
@@ -44,7 +45,9 @@ pub use restore::{is_left_by_restore, restore_steps, restoring_step};
 use ringlog_metadata::bootstrap::Node;
 use ringlog_metadata::{format, ids};
 use ringlog_storage::checkpoint::MetaProperties;
+use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
+use ringlog_storage::journal;
 use ringlog_wire::Uuid;
 pub use start::{Found, LivePartition, OwnedFiles, Placement, Root, open, place, removed_topics};
 pub use stop::{PartitionEnd, StopPlan, checkpoint_steps, delete_dir, stop_plan, stray_dir};
@@ -282,8 +285,7 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>, user: User) -> Result<Ki
         if has(entries, META_PROPERTIES) {
             return Ok(Kind::Ours);
         }
-        let first_write = format!("{RINGLOG_PROPERTIES}{TMP_SUFFIX}");
-        let names = unexpected_entries(entries, &[LOCK, LOST_AND_FOUND, &first_write]);
+        let names = unexpected_entries(entries, &[]);
         return if names.is_empty() {
             Ok(Kind::Blank)
         } else {
@@ -309,11 +311,7 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>, user: User) -> Result<Ki
         },
         Some(restore::RESTORING) => Err(DataDirError::Restoring),
         Some("formatting") => {
-            let files = [RINGLOG_PROPERTIES, META_PROPERTIES, BOOTSTRAP_CHECKPOINT];
-            let being_written = files.map(|file| format!("{file}{TMP_SUFFIX}"));
-            let mut known = vec![LOCK, LOST_AND_FOUND, METADATA_DIR];
-            known.extend(files);
-            known.extend(being_written.iter().map(String::as_str));
+            let known = [RINGLOG_PROPERTIES, METADATA_DIR, BOOTSTRAP_CHECKPOINT];
             let names = unexpected_entries(entries, &known);
             if names.is_empty() { Ok(Kind::Blank) } else { Err(DataDirError::Unfinished { names }) }
         }
@@ -333,8 +331,7 @@ pub fn classify_further(entries: &[Entry]) -> Result<Kind, DataDirError> {
     if has(entries, META_PROPERTIES) {
         return Ok(Kind::Ours);
     }
-    let first_write = format!("{META_PROPERTIES}{TMP_SUFFIX}");
-    let names = unexpected_entries(entries, &[LOCK, LOST_AND_FOUND, &first_write]);
+    let names = unexpected_entries(entries, &[]);
     if names.is_empty() { Ok(Kind::Blank) } else { Err(DataDirError::Foreign { names }) }
 }
 
@@ -342,8 +339,13 @@ fn has(entries: &[Entry], name: &str) -> bool {
     entries.iter().any(|entry| entry.name == name)
 }
 
+/// The entries that a new node could take for its own logs, or for facts about them.
 fn unexpected_entries(entries: &[Entry], known: &[&str]) -> Vec<String> {
-    let is_unexpected = |entry: &&Entry| !known.contains(&entry.name.as_str());
+    let own = [RINGLOG_PROPERTIES, PRODUCER_HISTORIES, several::DIRECTORIES, journal::LIST];
+    let is_unexpected = |Entry { name, is_dir }: &&Entry| {
+        let is_state = name.ends_with("checkpoint") || own.contains(&name.as_str());
+        (*is_dir || is_state) && name != LOST_AND_FOUND && !known.contains(&name.as_str())
+    };
     let mut names: Vec<String> =
         entries.iter().filter(is_unexpected).map(|entry| entry.name.clone()).collect();
     names.sort();
@@ -383,6 +385,12 @@ impl Identity {
             directory: ids::draw(source, |_| false),
         }
     }
+}
+
+/// The step before any formatting. `rm -r *` leaves the hidden marker of a clean stop behind, with
+/// which an empty broker would claim to have all of its records.
+pub fn blank_step() -> Step {
+    Step::Remove(CLEAN_SHUTDOWN.into())
 }
 
 /// The steps that format an empty directory, as `kafka-storage format --standalone` would. The ids

@@ -233,7 +233,8 @@ fn prepare_further(config: &Config, further: Further, image: &Image) -> anyhow::
         Some(root) => run_steps(&data, &root.steps).map(|()| root)?,
         None => {
             let identity = Identity { cluster_id: image.cluster_id.to_string(), directory: id };
-            run_steps(&data, &[several::further_format_step(config.node_id, identity)])?;
+            let format = several::further_format_step(config.node_id, identity);
+            run_steps(&data, &[datadir::blank_step(), format])?;
             tracing::info!(dir = %data.root().display(), %id, "formatted a new log directory");
             read_root(&data, config)?
         }

@@ -38,6 +38,7 @@ pub fn restore_steps(
 ) -> Vec<Step> {
     let snapshot_path = format!("{METADATA_DIR}/{}", SnapshotId::of(seed).file_name());
     let mut steps = vec![
+        super::blank_step(),
         Step::Remove(BOOTSTRAP_CHECKPOINT.into()),
         Step::CreateDir(METADATA_DIR.into()),
         Step::Replace(snapshot_path, snapshot::encode(seed, now_ms)),
