@@ -24,6 +24,7 @@ mod journals;
 mod late_writes;
 mod log_dirs;
 mod logs;
+mod moved;
 mod progress;
 mod signing_keys;
 mod steps;

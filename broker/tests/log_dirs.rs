@@ -363,6 +363,57 @@ fn the_metadata_can_have_a_directory_of_its_own() {
     assert!(names(&metadata, "t-").is_empty() && names(&metadata, "__cluster_metadata").len() == 1);
 }
 
+#[test]
+fn a_single_node_follows_its_metadata_log_to_another_directory() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let with = |dir: usize| Launch {
+        environment: vec![("KAFKA_METADATA_LOG_DIR", paths[dir].clone())],
+        ..launch(&paths[..1])
+    };
+    let mut broker = with(0).start();
+    let topic = broker.client().create("t", 1);
+    let log_in = |dir: usize| format!("{}/__cluster_metadata-0", paths[dir]);
+    for (from, to) in [(0, 1), (1, 2), (2, 0)] {
+        broker.client().append(&topic, 0, batch(&[b"next"]));
+        broker.stop(Signal::KILL);
+        let aside = root.path().join("aside");
+        fs::rename(log_in(from), &aside).unwrap();
+        assert!(with(to).refusal().contains("Nothing was touched"), "it needs its log");
+        fs::rename(&aside, log_in(to)).unwrap();
+        broker = with(to).start();
+        assert_eq!(read(&mut broker.client(), &topic, 0).len(), from + 1);
+    }
+    broker.restart(Signal::TERM);
+    wait_until("health", || broker.get("/health").0 == 200);
+}
+
+#[test]
+fn a_node_of_a_cluster_fetches_its_metadata_into_another_directory() {
+    for (voters, dirs) in [(&[1][..], &[1, 2, 0][..]), (&[1, 2, 3], &[1])] {
+        let root = Dir::empty();
+        let paths = three(&root);
+        let mut cluster = Cluster::new();
+        cluster.settings = vec!["default.replication.factor=1".into()];
+        for id in voters.iter().filter(|id| **id != 3) {
+            cluster.spawn("--roles controller", *id, voters);
+        }
+        start_third(&mut cluster, voters, &paths[..2]);
+        let topic = cluster.client(3).create("t", 1);
+        cluster.client(3).append(&topic, 0, batch(&[b"first"]));
+        for dir in dirs {
+            cluster.kill(3);
+            run("rm", ["-rf", &format!("{}/__cluster_metadata-0", paths[0])]).unwrap();
+            cluster.settings.push(format!("metadata.log.dir={}", paths[*dir]));
+            start_third(&mut cluster, voters, &paths[..2]);
+            assert_eq!(read(&mut cluster.client(3), &topic, 0), [b"first"]);
+            wait_until("health", || {
+                http::get(cluster.http_address(3), "/health").unwrap().0 == 200
+            });
+        }
+    }
+}
+
 /// Makes a backup of the directory at `path` while the broker is stopped. Then lets `work` use the
 /// broker, stops it with `signal`, and restores that directory alone.
 fn with_restore(broker: &mut Process, path: &str, signal: Signal, work: impl FnOnce(&mut Process)) {

@@ -385,6 +385,14 @@ impl Identity {
             directory: ids::draw(source, |_| false),
         }
     }
+
+    /// The content of `meta.properties` for this directory of node `node_id`.
+    pub fn meta_properties(self, node_id: i32) -> Vec<u8> {
+        let cluster_id = self.cluster_id;
+        let directory_id = Some(self.directory.to_string());
+        let meta = MetaProperties { cluster_id, node_id, directory_id, others: BTreeMap::new() };
+        meta.render().into_bytes()
+    }
 }
 
 /// The step before any formatting. `rm -r *` leaves the hidden marker of a clean stop behind, with

@@ -27,7 +27,7 @@ use ringlog_shard::fs::DataDir;
 use ringlog_shard::{Backend, Handle, Host, ShardConfig, ShardId};
 use ringlog_wire::Uuid;
 
-use super::inspect::{Contents, applicant, inspect};
+use super::inspect::{Contents, applicant, inspect, read_root};
 use super::log_dirs::FurtherDirs;
 use super::steps::run_steps;
 use super::{Starting, in_dir};
@@ -224,6 +224,24 @@ fn quorum_config(config: &Config, controller: &ControllerConfig, root: &Root) ->
     }
 }
 
+/// The quorum of a moved log whose only voter is the directory that the log has come from. A node
+/// with other voters gets its vote back from them, as after the replacement of its disk.
+fn moved_quorum(
+    config: &Config,
+    controller: &ControllerConfig,
+    contents: &Contents,
+    loaded: &Loaded,
+) -> Option<Quorum> {
+    // A node that was fetching the log of a grown cluster may have only its beginning.
+    if controller.voters.len() > 1 || !controller.bootstrap.is_empty() {
+        return None;
+    }
+    let me = ReplicaKey { id: config.node_id, directory: contents.moved_from? };
+    let former = QuorumConfig { me, ..quorum_config(config, controller, &contents.root) };
+    let quorum = Quorum::new(0, former, loaded.stored.clone(), 0);
+    (quorum.is_dynamic() && quorum.is_only_voter()).then_some(quorum)
+}
+
 /// Reads the metadata log, and refuses one that this controller must not run on.
 pub(super) fn load(
     config: &Config,
@@ -234,7 +252,9 @@ pub(super) fn load(
 ) -> anyhow::Result<Loaded> {
     let root = &contents.root;
     let loaded = Loaded::read(data, root)?;
-    let quorum = Quorum::new(0, quorum_config(config, controller, root), loaded.stored.clone(), 0);
+    let quorum = moved_quorum(config, controller, contents, &loaded).unwrap_or_else(|| {
+        Quorum::new(0, quorum_config(config, controller, root), loaded.stored.clone(), 0)
+    });
     if quorum.is_superseded() {
         bail!(SUPERSEDED);
     }
@@ -244,8 +264,11 @@ pub(super) fn load(
     let is_meant_alone = quorum.is_dynamic()
         || root.quorum_state.is_some()
         || config.defaults.set.contains_key("process.roles");
-    let may_be_empty = is_meant_alone && contents.found.partitions.is_empty();
-    if config.is_own_quorum() && (has_vanished || is_empty && !may_be_empty) {
+    let mut found = further.usable.iter().map(|it| &it.found).chain([&contents.found]);
+    let has_replicas = found.any(|it| !it.partitions.is_empty());
+    if config.is_own_quorum() && (has_vanished || is_empty && (has_replicas || !is_meant_alone))
+        || quorum.is_only_voter() && is_empty && has_replicas
+    {
         bail!(
             "{METADATA_DIR} is missing or has no records. If this is a broker of a cluster, start \
              it with --join. Otherwise restore a backup. Nothing was touched"
@@ -298,6 +321,22 @@ fn check_alone(
     Ok(admission::check(image, &applicant)?)
 }
 
+/// Makes the directory to which the only voter's log was moved the voter, and reads the log again.
+fn move_vote(
+    starting: &Starting,
+    controller: &ControllerConfig,
+    contents: &Contents,
+    loaded: Loaded,
+) -> anyhow::Result<Loaded> {
+    let Starting { config, data, space, clocks, .. } = starting;
+    let voter = node(config, controller, contents.root.directory, Uuid::ZERO).as_voter();
+    let work = force::sole_voter((clocks.wall_ms)(), &loaded.stored, loaded.image, voter)?;
+    run_steps(data, &contents.controller_steps)?;
+    loaded.repairs.carry_out(data, space, config)?.write(work)?;
+    tracing::info!("the metadata log was moved, and its new directory is now the voter");
+    Ok(Loaded::read(data, &read_root(data, config)?)?)
+}
+
 /// Loads the metadata log of a formatted directory, and starts the controller thread. The broker of
 /// this process will register with `incarnation`.
 pub(super) fn run(
@@ -310,6 +349,9 @@ pub(super) fn run(
     let root = &contents.root;
     let mut loaded =
         load(config, controller, data, contents, &starting.further).map_err(in_dir(config))?;
+    if moved_quorum(config, controller, contents, &loaded).is_some() {
+        loaded = move_vote(starting, controller, contents, loaded).map_err(in_dir(config))?;
+    }
     // The controller writes these records only to a log that has no metadata.
     loaded.initial.extend(first_users(config));
     let mut logins = Logins::new(config, &loaded.initial, Arc::clone(status));

@@ -12,7 +12,7 @@ use ringlog_metadata::{Image, ids, tiering};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::several::DIRECTORIES;
 use ringlog_partition::datadir::{
-    DataDirError, Found, Kind, OwnedFiles, Root, Step, User, takeover,
+    DataDirError, Entry, Found, Identity, Kind, OwnedFiles, Root, Step, User, takeover,
 };
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::EPOCHS_NAME;
@@ -20,6 +20,7 @@ use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
 use ringlog_wire::Uuid;
 
 use super::log_dirs::FurtherDirs;
+use super::moved::FormerDir;
 
 /// What a data directory holds that has been formatted.
 pub(super) struct Contents {
@@ -35,6 +36,8 @@ pub(super) struct Contents {
     pub has_own_log: bool,
     /// Whether a controller has used the directory, and this node is only a broker.
     pub was_controller: bool,
+    /// The id of the directory from which the operator has moved the metadata log here.
+    pub moved_from: Option<Uuid>,
     /// The steps that have to run before a controller uses the directory.
     pub controller_steps: Vec<Step>,
 }
@@ -44,13 +47,36 @@ pub(super) struct Contents {
 /// # Errors
 /// Why the broker must not use the directory.
 pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<Contents>> {
-    let entries = list(data)?;
-    let ours = read(data, datadir::RINGLOG_PROPERTIES)?;
+    let mut entries = list(data)?;
+    let mut ours = read(data, datadir::RINGLOG_PROPERTIES)?;
+    let mut files = read_root_files(data)?;
+    let has_log = entries.iter().any(|entry| entry.name == datadir::METADATA_DIR);
+    let former = if has_log { FormerDir::find(config, data) } else { None };
+    // A metadata log that was moved here gets the files that a format would have put beside it.
+    let mut inherited = Vec::new();
+    if ours.is_none()
+        && let Some(former) = &former
+    {
+        if files.meta.is_none() {
+            let others = entries.iter().filter(|it| it.name != datadir::METADATA_DIR);
+            datadir::classify_further(&Vec::from_iter(others.cloned()))?;
+            let cluster_id = former.root.cluster_id.clone();
+            let identity = Identity { cluster_id, ..Identity::draw(&mut random_uuid) };
+            let meta = identity.meta_properties(config.node_id);
+            inherited.push(Step::Replace(meta::META_PROPERTIES.into(), meta.clone()));
+            files.meta = Some(meta);
+            files.marker = None;
+        }
+        ours = former.ours.clone();
+        inherited
+            .extend(ours.clone().map(|it| Step::Replace(datadir::RINGLOG_PROPERTIES.into(), it)));
+        entries.extend(inherited.iter().map(|it| Entry { name: it.path().into(), is_dir: false }));
+    }
     let kind = datadir::classify(&entries, ours.as_deref(), config.user());
     if kind? == Kind::Blank {
         return Ok(None);
     }
-    let root = read_root(data, config)?;
+    let mut root = parse_root(config, &files)?;
     let found = Found::sort(&entries)?;
     super::journals::find(data)?;
     if let Some(given) = config.cluster_id.as_ref().filter(|it| **it != root.cluster_id) {
@@ -58,7 +84,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     }
     // A further directory may have become the first. If it must not, that is refused later.
     let has = |name: &str| entries.iter().any(|entry| entry.name == name);
-    let is_from_kafka = has(datadir::METADATA_DIR) || has(datadir::BOOTSTRAP_CHECKPOINT);
+    let is_from_kafka = has_log || has(datadir::BOOTSTRAP_CHECKPOINT);
     let was_further = ours.is_none() && has(DIRECTORIES) && !is_from_kafka;
     let steps = datadir::controller_steps(ours.as_deref().or(was_further.then_some(&[])));
     let has_own_log = ours.is_some() && (steps.is_empty() || config.is_own_quorum());
@@ -79,7 +105,10 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     let was_controller =
         config.controller.is_none() && (has_own_log || takeover::has_voted(&root, config.node_id));
     // A single node's directory keeps its format, so that it can start as one again.
-    let controller_steps = if config.is_single_node() { Vec::new() } else { steps };
+    let steps = if config.is_single_node() { Vec::new() } else { steps };
+    if config.controller.is_none() {
+        root.steps.append(&mut inherited);
+    }
     Ok(Some(Contents {
         root,
         found,
@@ -87,7 +116,8 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
         answers,
         has_own_log,
         was_controller,
-        controller_steps,
+        moved_from: former.map(|it| it.root.directory),
+        controller_steps: [inherited, steps].concat(),
     }))
 }
 

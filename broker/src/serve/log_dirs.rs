@@ -13,13 +13,14 @@ use ringlog_dirs::blocking::BlockingDisk;
 use ringlog_dirs::log_dirs::AbsentDir;
 use ringlog_metadata::ids;
 use ringlog_partition::datadir::several::{DIRECTORIES, Listed, MoveNames};
-use ringlog_partition::datadir::{self, DataDirError, Found, Kind, Root};
+use ringlog_partition::datadir::{self, DataDirError, Found, Kind, Root, User};
 use ringlog_shard::fs::{DataDir, Lock};
 use ringlog_storage::journal::Files;
 use ringlog_wire::Uuid;
 
 use super::copies::Listing;
 use super::inspect::{Contents, list, parse_root, read, read_root_files};
+use super::moved::FormerDir;
 
 /// A further log directory that can be used.
 pub(super) struct Further {
@@ -168,21 +169,31 @@ impl FurtherDirs {
     ) -> anyhow::Result<()> {
         let own = contents.map(|it| it.root.directory);
         let is_used = self.usable.iter().any(|it| it.root.is_some());
+        let has_log = first.exists(datadir::METADATA_DIR)?;
+        let is_moved = (has_log && own.is_some() || can_fetch_metadata(config, first))
+            && FormerDir::find(config, first).is_some();
         let is_retired = |old: &Listed| {
             let mut configured = config.log_dirs.iter().chain([&config.data_dir]);
             configured.all(|path| name(path) != old.path)
-                && self.listed.iter().any(|it| Some(it.id) == own)
+                && (!has_log || self.listed.iter().any(|it| Some(it.id) == own))
                 && self.missing.iter().any(|it| it.id == old.id)
                 && can_fetch_metadata(config, first)
         };
         let why = match self.listed.first() {
-            _ if own.is_none() && is_used && (self.listed.is_empty() || config.is_own_quorum()) => {
+            _ if own.is_none()
+                && is_used
+                && !is_moved
+                && (self.listed.is_empty() || config.is_own_quorum()) =>
+            {
                 "it is empty, but other log directories are in use, so it should have this node's \
                  metadata. Mount its disk, or correct metadata.log.dir"
                     .into()
             }
             Some(old @ Listed { id, path })
-                if own != Some(*id) && !config.lost_dirs.contains(id) && !is_retired(old) =>
+                if own != Some(*id)
+                    && !config.lost_dirs.contains(id)
+                    && !is_moved
+                    && !is_retired(old) =>
             {
                 format!(
                     "this node's metadata was in {path}. Mount that disk, or name its directory in \
@@ -342,10 +353,11 @@ fn check_no_metadata_elsewhere(config: &Config) -> anyhow::Result<()> {
 pub(super) const LOCKED: &str =
     "another broker has it locked; stop that broker or use another directory";
 const HAS_METADATA: &str = "it has this node's metadata, so put it first in log.dirs, or name it \
-    in metadata.log.dir. Nothing was touched.";
+    in metadata.log.dir. To give the metadata another directory, move the metadata log there. \
+    Nothing was touched.";
 const BOTH_HAVE_METADATA: &str = "it has this node's metadata, and so has the first directory. Put \
-    the one first with which the node ran last. Remove __cluster_metadata-0, ringlog.properties \
-    and ringlog.directories from the other one. Nothing was touched.";
+    the one first with which the node ran last. Remove __cluster_metadata-0 from the other one. \
+    Nothing was touched.";
 const NOT_MOUNTED: &str = "it has lost its files, or its disk is not mounted";
 
 /// Describes an absent directory, which had this `id` if that is known.
@@ -365,8 +377,11 @@ fn inspect_one(config: &Config, disk: usize, path: &Path) -> Result<Further, Tro
         Kind::Ours => {
             let files = read_root_files(&data).map_err(Trouble::Unreadable)?;
             let root = parse_root(config, &files).map_err(Trouble::Refused)?;
-            let own = [datadir::METADATA_DIR, datadir::RINGLOG_PROPERTIES];
-            if entries.iter().any(|entry| own.contains(&entry.name.as_str())) {
+            let ours = read(&data, datadir::RINGLOG_PROPERTIES).map_err(Trouble::Unreadable)?;
+            // A former first directory may have any format that this build knows.
+            datadir::classify(&entries, ours.as_deref(), User::Controller)
+                .map_err(|it| Trouble::Refused(it.into()))?;
+            if entries.iter().any(|entry| entry.name == datadir::METADATA_DIR) {
                 return Err(Trouble::HasMetadata { cluster_id: root.cluster_id });
             }
             let found = Found::sort(&entries).map_err(|it| Trouble::Refused(it.into()))?;

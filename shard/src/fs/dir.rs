@@ -143,6 +143,11 @@ impl DataDir {
         Ok(dir)
     }
 
+    /// Names a directory that may not exist. This touches nothing.
+    pub fn at(path: PathBuf) -> DataDir {
+        DataDir(path)
+    }
+
     /// The directory's path.
     pub fn root(&self) -> &Path {
         &self.0

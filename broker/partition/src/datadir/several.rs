@@ -9,9 +9,6 @@
 //!   and no `-delete` directory is removed: it may be the only copy after an interrupted move.
 //! - A copy replaces its log only if the log's directory was renamed for that very copy.
 
-use std::collections::BTreeMap;
-
-use ringlog_storage::checkpoint::MetaProperties;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::Uuid;
 
@@ -62,10 +59,7 @@ impl Listed {
 
 /// The step that formats an empty directory which only holds logs.
 pub fn further_format_step(node_id: i32, identity: Identity) -> Step {
-    let cluster_id = identity.cluster_id;
-    let directory_id = Some(identity.directory.to_string());
-    let meta = MetaProperties { cluster_id, node_id, directory_id, others: BTreeMap::new() };
-    Step::Replace(META_PROPERTIES.into(), meta.render().into_bytes())
+    Step::Replace(META_PROPERTIES.into(), identity.meta_properties(node_id))
 }
 
 /// The directories of one move. A crash between any two of its steps leaves one complete log.
