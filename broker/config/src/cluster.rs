@@ -176,13 +176,14 @@ pub(crate) fn resolve(
     let span = |name: &str| Duration::from_millis(defaults.number(name) as u64);
     let selector = sources.setting("replica.selector.class");
     if let Some(class) = selector.as_ref().filter(|class| class.value != RACK_AWARE_SELECTOR) {
-        report.problem(&class.origin, format!("Ringlog supports only {RACK_AWARE_SELECTOR}"));
+        let why = format!("consumers read from leaders: Ringlog has only {RACK_AWARE_SELECTOR}");
+        report.warn(&class.origin, why);
     }
     let fetch_wait = span("replica.fetch.wait.max.ms");
     for longer in ["replica.socket.timeout.ms", "replica.lag.time.max.ms"] {
-        if span(longer) <= fetch_wait {
+        if span(longer) < fetch_wait {
             let place = place(longer).or(place("replica.fetch.wait.max.ms")).unwrap_or_default();
-            report.problem(place, format!("{longer} must be above replica.fetch.wait.max.ms"));
+            report.problem(place, format!("{longer} must be at least replica.fetch.wait.max.ms"));
         }
     }
     let wait_seconds = sources.flags.new_address_wait_seconds.unwrap_or(NEW_ADDRESS_WAIT_SECONDS);
@@ -200,7 +201,7 @@ pub(crate) fn resolve(
         fetch_bytes_max: defaults.number("replica.fetch.response.max.bytes") as u64,
         partition_bytes_max: defaults.number("replica.fetch.max.bytes") as i32,
         socket_timeout: span("replica.socket.timeout.ms"),
-        selects_by_rack: selector.is_some(),
+        selects_by_rack: selector.is_some_and(|class| class.value == RACK_AWARE_SELECTOR),
         pushes: sources.flags.replication != Some(Replication::Fetch),
         new_address_wait: Duration::from_secs(wait_seconds.into()),
     }

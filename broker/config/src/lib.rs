@@ -289,7 +289,7 @@ impl Membership {
             listeners::check_controller_protocol(sources, report);
             Default::default()
         };
-        let mut defaults = settings::resolve(sources, own.is_some(), report);
+        let mut defaults = settings::resolve(sources, own.is_some(), is_single_node, report);
         if let Some(own) = combined {
             cluster::replicate_by_default(&mut defaults, own.voters.len());
         }

@@ -16,6 +16,9 @@ const UNKNOWN: &str = "Kafka 4.4 has no broker setting of this name";
 const ONLY_DYNAMIC: &str = "has no effect here: it works only as a dynamic default of the cluster";
 const NO_CONTROLLER: &str = "has no effect in this broker: it is not a controller of a cluster";
 
+/// The plugins with which Kafka's controllers enforce an operator's rules.
+const POLICIES: [&str; 2] = ["alter.config.policy.class.name", "create.topic.policy.class.name"];
+
 /// Pairs of settings of which the first must not exceed the second.
 const LOWER_AND_UPPER: [(&str, &str); 4] = [
     ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"),
@@ -28,8 +31,18 @@ const LOWER_AND_UPPER: [(&str, &str); 4] = [
 pub(crate) fn resolve(
     sources: &Sources,
     is_controller: bool,
+    is_single_node: bool,
     report: &mut Report,
 ) -> BrokerDefaults {
+    // As in Kafka, a node that is only a broker ignores the policies.
+    if is_controller || is_single_node {
+        for given in POLICIES.iter().filter_map(|name| sources.setting(name)) {
+            let why = "Ringlog does not run plugins, so it would accept the requests that this \
+                       policy forbids. Remove the setting, and limit those requests with ACLs. Or \
+                       keep Apache Kafka's controllers, which run the policy";
+            report.problem(given.origin, why);
+        }
+    }
     let mut set = BTreeMap::new();
     let mut without_effect = BTreeMap::<&str, Vec<&str>>::new();
     for setting in sources.effective_settings() {

@@ -148,7 +148,7 @@ fn placeholders_are_resolved_once_and_only_as_their_providers_allow() {
 #[test]
 fn a_tls_setting_that_is_misspelled_or_unsupported_stops_the_start() {
     for (line, advice) in [
-        ("ssl.client.authentication=required", "no TLS setting"),
+        ("ssl.client.authentication=required\nlisteners=SSL://:1", "no TLS setting"),
         ("ssl.client.auth=true", "required, requested, none"),
         ("listener.name.extrnal.ssl.client.auth=required", "lower case"),
         ("listener.name.SSL.ssl.client.auth=required", "lower case"),
@@ -381,6 +381,32 @@ fn a_quota_plugin_and_a_bad_connection_rate_stop_the_start() {
     assert_refused("client.quota.callback.class=a.B", "", "server.properties:1: ", "plugins");
     let rate = "listener.name.plaintext.max.connection.creation.rate=fast";
     assert_refused(rate, "", "server.properties:1: ", "Not a number");
+}
+
+#[test]
+fn a_policy_stops_the_nodes_that_would_have_to_enforce_it() {
+    for name in ["create.topic.policy.class.name", "alter.config.policy.class.name"] {
+        let file = format!("{name}=a.B");
+        for words in ["", "--node-id=1 --voters=1@127.0.0.1:1 --roles=controller"] {
+            assert_refused(&file, words, "server.properties:1: ", "plugins");
+        }
+        assert!(resolve(&file, "--join=a:1").unwrap().warnings[0].contains(name));
+        resolve(&format!("{name}="), "").unwrap();
+    }
+}
+
+#[test]
+fn what_protects_nothing_does_not_stop_the_start() {
+    for name in [
+        "replica.selector.class",
+        "ssl.enabled",
+        "sasl.username",
+        "ssl.secure.random.implementation",
+    ] {
+        let config = resolve(&format!("{COMBINED}{name}=other"), "").unwrap();
+        assert!(config.warnings[0].contains(name) && !config.cluster.selects_by_rack);
+    }
+    resolve("replica.fetch.wait.max.ms=30000", "").unwrap();
 }
 
 #[test]

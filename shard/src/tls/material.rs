@@ -49,7 +49,7 @@ pub const SETTINGS: [(&str, &[&str]); 20] = [
     ("ssl.keystore.type", STORE_TYPES),
     ("ssl.protocol", &["TLSv1.3", "TLSv1.2", "TLS"]),
     ("ssl.provider", &["SunJSSE"]),
-    ("ssl.secure.random.implementation", &["NativePRNG", "SHA1PRNG", "DRBG"]),
+    ("ssl.secure.random.implementation", &[]),
     ("ssl.trustmanager.algorithm", &["PKIX", "SunX509"]),
     (INLINE_TRUSTED, &[]),
     (TRUST_STORE, &[]),

@@ -1,5 +1,6 @@
 //! Checks the names of all settings for logins, so that a misspelled or unsupported one stops the
-//! start. It also holds in a `server.properties` file, where Kafka would ignore such a setting.
+//! start. If the node uses SASL, that also holds in a `server.properties` file, where Kafka would
+//! ignore such a setting.
 
 use ringlog_metadata::broker_config;
 use ringlog_wire::sasl::Mechanism;
@@ -52,7 +53,10 @@ pub(super) fn check(sources: &Sources, is_used: bool, report: &mut Report) {
         if !broker_config::is_known(base) || has_capitals {
             let why = "Kafka 4.4 has no broker setting of this name. The names of listeners and \
                        mechanisms are written in lower case here";
-            report.problem(&given.origin, why);
+            match written_for {
+                WrittenFor::Kafka if !is_used => report.warn(&given.origin, why),
+                _ => report.problem(&given.origin, why),
+            }
         } else if listener.as_ref().is_some_and(|it| !listeners::all_names(sources).contains(it)) {
             report.problem(&given.origin, "listener.security.protocol.map has no such listener");
         } else if base.starts_with("delegation.token.") {

@@ -108,7 +108,9 @@ pub(super) fn resolve(
     let given: BTreeMap<_, _> = sources.settings.iter().map(|it| (&it.name, it)).collect();
     let given: Vec<&Setting> = given.into_values().filter(|it| is_of_tls(&it.name)).collect();
     let problems_before = report.problems.len();
-    for setting in &given {
+    // Without TLS, the setting that an unknown name may stand for would have no effect either.
+    let is_idle = |name: &str| uses.is_empty() && name.contains("ssl.") && tls_part(name).is_none();
+    for setting in given.iter().filter(|it| !is_idle(&it.name)) {
         report.check(&setting.given.origin, check(sources, setting));
     }
     if report.problems.len() > problems_before {
