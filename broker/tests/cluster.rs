@@ -498,6 +498,34 @@ fn empty_nodes_found_a_quorum_with_a_static_voter_and_say_what_they_wait_for() {
 }
 
 #[test]
+fn static_voters_start_on_disks_that_kafka_4_4_has_formatted() {
+    use ringlog_partition::datadir::{Identity, METADATA_DIR, QUORUM_CHECKPOINT};
+    let format_and_start = |cluster: &mut Cluster, id: u16, disk: u8| {
+        let identity =
+            Identity { cluster_id: "c".into(), directory: ringlog_wire::Uuid([disk; 16]) };
+        let log = cluster.data(id).join(METADATA_DIR);
+        fs::create_dir_all(&log).unwrap();
+        fs::write(log.join(QUORUM_CHECKPOINT), ringlog_metadata::format::bootstrap_checkpoint(0))
+            .unwrap();
+        fs::write(cluster.data(id).join("meta.properties"), identity.meta_properties(id.into()))
+            .unwrap();
+        cluster.start(id, &[1, 2, 3]);
+    };
+    let mut cluster = Cluster::new();
+    for id in 1..=3 {
+        format_and_start(&mut cluster, id, id as u8);
+    }
+    cluster.await_healthy(3);
+    let topic = cluster.client(1).create("orders", PARTITIONS);
+    cluster.write(&topic, "before");
+    cluster.kill(3);
+    fs::remove_dir_all(cluster.data(3)).unwrap();
+    format_and_start(&mut cluster, 3, 4);
+    let probe = || http::get(cluster.http_address(3), "/caught-up");
+    wait_until("the new disk", || probe().is_ok_and(|(status, _)| status == 200));
+}
+
+#[test]
 fn garbage_on_the_controller_listener_harms_nobody() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[1]);

@@ -101,7 +101,15 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
     checked?;
     let answers = Answers::parse(&read(data, SURVEY_FILE)?.unwrap_or_default())
         .map_err(|why| DataDirError::Damaged { file: SURVEY_FILE, why: why.to_string() })?;
-    let is_takeover = takeover::is_first_start(&entries);
+    // `kafka-storage format` may put a first snapshot on a new disk.
+    let is_only_formatted = has_log
+        && found.partitions.is_empty()
+        && data
+            .list(datadir::METADATA_DIR)?
+            .iter()
+            .map(|it| &it.name)
+            .eq([datadir::QUORUM_CHECKPOINT]);
+    let is_takeover = takeover::is_first_start(&entries) && !is_only_formatted;
     let was_controller =
         config.controller.is_none() && (has_own_log || takeover::has_voted(&root, config.node_id));
     // A single node's directory keeps its format, so that it can start as one again.

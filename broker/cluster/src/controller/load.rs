@@ -201,7 +201,11 @@ impl Loaded {
                 Ok(image) => {
                     self.stored.voters.clone_from(&image.quorum.voters);
                     match id.end_offset {
-                        0 => self.take_initial(&image),
+                        0 => {
+                            // Kafka 4.4 formats a static voter with this file alone.
+                            self.stored.is_preformatted |= image.quorum.voters.is_empty();
+                            self.take_initial(&image);
+                        }
                         _ => {
                             self.image = image;
                             self.stored.snapshot = Some((id, bytes.into()));
