@@ -12,7 +12,7 @@ use ringlog_wire::api::fetch::FetchRequest;
 use ringlog_wire::api::{
     Api, end_txn, init_producer_id, offset_fetch, produce, txn_offset_commit, write_txn_markers,
 };
-use ringlog_wire::batch::{BatchBuilder, BatchOptions};
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression};
 use ringlog_wire::message::Message;
 
 use super::files::Files;
@@ -311,5 +311,34 @@ fn a_replaced_coordinator_returns_no_stable_offset_of_a_group_with_transactions(
             assert_eq!(stable_offset_errors(&story).await, retriable);
         }
         producer.assert_committed(&["1", "2"]).await;
+    });
+}
+
+#[test]
+fn batches_are_not_decompressed_without_bound_while_their_coordinator_is_silent() {
+    tell_with_own(Setup { shards: 1, ..PAIR }, async |story| {
+        let producer = Producer::start(&story).await;
+        story.configure_topic("orders", &[("compression.type", "uncompressed")]).await;
+        let options = BatchOptions::transactional(producer.id, producer.epoch, 0);
+        let mut builder = BatchBuilder::new(options);
+        builder.push(sim::wall_ms(), None, Some(&vec![0; 1_000_000]), &[]);
+        let plain = builder.finish();
+        let mut codecs = Codecs::new();
+        let (batch, _) = Batch::parse(&plain).unwrap();
+        let (_, header) = batch.recompress(&mut codecs, Compression::Zstd, 1, 1000).unwrap();
+        let tiny = [&header.encode()[..], codecs.body()].concat();
+
+        let ip = |id| story.broker(id).machine.ip();
+        sim::partition(ip(LEADER), ip(COORDINATOR), seconds(2));
+        let mut connection = story.connect(LEADER);
+        connection.send(&produce::API, 12, &produce_request("orders", &[0; 200], ALL, &tiny));
+        sim::sleep(seconds(1)).await;
+        let name = |kind| format!(r#"ringlog_memory_{kind}_bytes{{shard="0",use="batches"}}"#);
+        let budget = story.metric(LEADER, &name("budget")).await;
+        let used = story.metric(LEADER, &name("used")).await;
+        assert!(used.abs_diff(budget) < 3 << 20, "{used} of {budget} bytes are used");
+        let response: produce::ProduceResponse =
+            connection.receive(&produce::API, 12).await.unwrap();
+        assert_eq!(error_of(&response), ErrorCode::None);
     });
 }

@@ -125,6 +125,7 @@ impl Produces {
         let mut producer = None;
         for batch in params.unverified.drain(..) {
             self.queues.backlog.add(batch.topic_partition.topic, batch.memory.bytes());
+            self.queues.unverified_bytes += batch.memory.bytes();
             let hosted = cx.logs.get(batch.log_key);
             let (producer_id, epoch) = batch.producer;
             let known =
@@ -180,6 +181,7 @@ impl Produces {
         assert!(answers.len() == pending.asked.len(), "a code for each partition");
         for (batch, owner) in pending.waiting {
             self.queues.backlog.remove(batch.topic_partition.topic, batch.memory.bytes());
+            self.queues.unverified_bytes -= batch.memory.bytes();
             let place = pending.asked.binary_search(&batch.topic_partition);
             let mut code = answers[place.expect("the partition was asked about")];
             let (producer_id, epoch) = batch.producer;

@@ -81,6 +81,8 @@ pub struct Queues {
     is_checking: bool,
     /// The bytes in the queues, and those that wait for their transaction.
     pub backlog: Backlog,
+    /// The part of the backlog that waits for transactions, in bytes.
+    pub unverified_bytes: usize,
     /// The topics that this shard has declared congested.
     congested: BTreeSet<Uuid>,
 }
@@ -108,6 +110,12 @@ impl Queues {
         self.is_checking || queues.any(|it| it.reason == Wait::Roll && now < it.moved_at + LATE)
     }
 
+    /// Whether the queues have to wait until transactions are verified. Their batches may grow a
+    /// thousandfold when they are converted to the topic's codec.
+    fn awaits_verifications(&self, cx: &Context<'_>) -> bool {
+        self.unverified_bytes > cx.account.limit(Use::Batches)
+    }
+
     fn needs_helper(&self) -> bool {
         !self.is_checking && !self.unchecked.is_empty()
     }
@@ -121,7 +129,7 @@ impl Queues {
 
     /// Gives the next batch to a helper, if one is free.
     fn start_check(&mut self, cx: &mut Context<'_>) {
-        if self.is_checking {
+        if self.is_checking || self.awaits_verifications(cx) {
             return;
         }
         let Some(&topic_partition) = self.unchecked.front() else { return };
@@ -256,7 +264,7 @@ impl Produces {
             self.queues.by_partition.remove(&topic_partition).expect("a listed partition waits");
         let place = cx.world.place(topic_partition);
         while let Some(mut held) = queue.pop() {
-            if *work == 0 {
+            if *work == 0 || self.queues.awaits_verifications(cx) {
                 queue.queue_for(held.incoming.stage).push_front(held);
                 self.queues.by_partition.insert(topic_partition, queue);
                 self.queues.blocked.push_back(topic_partition);
