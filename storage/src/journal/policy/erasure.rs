@@ -61,6 +61,12 @@ impl<T: LogTable> Erasure<T> {
         }
     }
 
+    /// Notes that the file is empty, and that the journal goes on at the sequence number `head`.
+    pub fn finish(&mut self, head: u64) {
+        self.stage = Stage::Clean;
+        self.searched_head = head;
+    }
+
     /// Once a second, with the journal's next sequence number and its size.
     pub fn tick(&mut self, logs: &mut T, kind: Kind, head: u64, size: u64) {
         self.ticks = (self.ticks + 1) % SEARCH_TICKS;

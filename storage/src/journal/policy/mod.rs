@@ -296,8 +296,8 @@ impl<T: LogTable> Policy<T> {
     pub fn erased(&mut self, has_succeeded: bool) {
         assert_eq!(self.erasure.stage, Stage::Truncating);
         if has_succeeded {
-            self.erasure.stage = Stage::Clean;
             self.room.rewind();
+            self.erasure.finish(self.room.head());
             self.file_bytes = 0;
         } else {
             self.erasure.stage = Stage::Due;
