@@ -30,7 +30,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) 
     if topics.map(|topic| topic.partition_indexes.len()).sum::<usize>() > PARTITIONS_MAX {
         return Outcome::too_many_partitions(request.api);
     }
-    let unheard: Vec<_> = groups.iter().map(|group| Asked::of(version, require_stable, group)).collect();
+    let unheard: Vec<_> =
+        groups.iter().map(|group| Asked::of(version, require_stable, group)).collect();
     let forbidden: Vec<_> = groups.iter_mut().map(|it| take_forbidden(view, version, it)).collect();
     let subrequests = groups.into_iter().map(|group| {
         let id = group.group_id.clone();
@@ -138,7 +139,8 @@ impl Asked {
             | ErrorCode::NotCoordinator => Some(ErrorCode::UnstableOffsetCommit),
             _ => None,
         };
-        let topics = self.topics.into_iter().filter_map(|it| Some(refused_topic(it, partition_code?)));
+        let topics =
+            self.topics.into_iter().filter_map(|it| Some(refused_topic(it, partition_code?)));
         OffsetFetchResponseGroup { group_id: self.group_id, topics: topics.collect(), error_code }
     }
 }

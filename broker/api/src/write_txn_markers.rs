@@ -9,8 +9,8 @@ use ringlog_metadata::access::{Operation, Resource};
 use ringlog_metadata::features::has_marker_sender;
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::write_txn_markers::{
-    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
-    WriteTxnMarkersRequest, WriteTxnMarkersResponse, SENDER_COORDINATOR,
+    SENDER_COORDINATOR, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
+    WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use ringlog_wire::error::ErrorCode;
 
@@ -22,7 +22,8 @@ pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest
     let is_broker =
         world.policy().guard(request).allows(Operation::ClusterAction, Resource::CLUSTER);
     // The markers of an Apache coordinator look like those of Kafka's tools.
-    let has_unnamed_senders = world.image.brokers.values().any(|it| !has_marker_sender(&it.features));
+    let has_unnamed_senders =
+        world.image.brokers.values().any(|it| !has_marker_sender(&it.features));
     let mut subrequests = Operations::new();
     for ending in &body.markers {
         let marker = Marker {

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
+use ringlog_metadata::Image;
 use ringlog_wire::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use ringlog_wire::api::add_partitions_to_txn::AddPartitionsToTxnTransaction;
 use ringlog_wire::api::end_txn::EndTxnRequest;
 use ringlog_wire::api::init_producer_id::InitProducerIdRequest;
-use ringlog_metadata::Image;
 use ringlog_wire::api::list_transactions::Question;
 use ringlog_wire::error::ErrorCode;
 
-use super::state::State;
 use super::settle::Fingerprint;
+use super::state::State;
 use crate::Ticket;
 
 /// The error code of each partition that cannot be added to a transaction, by topic and index.

@@ -25,8 +25,15 @@ use crate::memory::heap_bytes;
 #[derive(Debug)]
 enum Decision {
     /// A commit of version 2, with the [`hash`] of each partition.
-    ByEpoch { producer_id: i64, marker_epoch: i16, partitions: Box<[u64]> },
-    ByFingerprint { committed: bool, fingerprints: Box<[i64]> },
+    ByEpoch {
+        producer_id: i64,
+        marker_epoch: i16,
+        partitions: Box<[u64]>,
+    },
+    ByFingerprint {
+        committed: bool,
+        fingerprints: Box<[i64]>,
+    },
 }
 
 impl Decision {

@@ -19,9 +19,7 @@ use super::config::{
     ENTRY_BYTES, PARTITION_BYTES, PRODUCER_ID_RETRY_MS, TIMER_BYTES_MAX, TIMER_IDS_MAX,
     TOPIC_BYTES, TxnConfig,
 };
-use super::event::{
-    AddOffsets, AddPartitions, Describe, EndTxn, Event, InitProducerId, List,
-};
+use super::event::{AddOffsets, AddPartitions, Describe, EndTxn, Event, InitProducerId, List};
 use super::idle::{IdleIds, idle_bytes};
 use super::inquiry::Decisions;
 use super::markers::PendingMarkers;

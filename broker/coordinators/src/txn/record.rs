@@ -34,7 +34,11 @@ pub(super) fn record_of(id: &str, transaction: &Transaction) -> TransactionRecor
 }
 
 /// The same, with what the markers of a completed transaction have ended.
-pub(super) fn record_with_fingerprints(id: &str, transaction: &Transaction, fingerprints: Vec<i64>) -> TransactionRecord {
+pub(super) fn record_with_fingerprints(
+    id: &str,
+    transaction: &Transaction,
+    fingerprints: Vec<i64>,
+) -> TransactionRecord {
     let key = TransactionLogKey { transactional_id: id.to_owned() };
     let value = TransactionLogValue { fingerprints, ..value_of(transaction) };
     TransactionRecord::TransactionLog { key, value: Some(value) }

@@ -23,12 +23,12 @@ use std::num::NonZeroI64;
 
 use ringlog_metadata::TopicPartition;
 use ringlog_storage::epochs::EpochCache;
-use twox_hash::XxHash3_64;
 use ringlog_storage::producer::{ProducerEntry, ProducerTable};
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_transactions::TransactionState;
 use ringlog_wire::api::list_transactions::Question;
+use twox_hash::XxHash3_64;
 
 use super::config::TxnConfig;
 use super::state::State;

@@ -323,7 +323,9 @@ impl Coordinators {
         let is_replicated = partition.is_some_and(|it| !it.followers().is_empty());
         match event {
             // The records of these would stall the log, and so the heartbeats of all its groups.
-            Event::Group(group::Event::Commit(..) | group::Event::TxnCommit(..)) if is_under_min_isr => {
+            Event::Group(group::Event::Commit(..) | group::Event::TxnCommit(..))
+                if is_under_min_isr =>
+            {
                 self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
             _ if needs_confirmation && is_under_min_isr => {

@@ -450,7 +450,9 @@ impl PartitionCalls {
         let caller = MarkerCaller { call_key, entry, committed: marker.committed };
         if source != MarkerSource::Operator {
             if let Some(pending) = self.pending.get_mut(call_key) {
-                pending.fingerprints.extend(log.fingerprint(marker.producer_id).map(|it| (entry, it)));
+                pending
+                    .fingerprints
+                    .extend(log.fingerprint(marker.producer_id).map(|it| (entry, it)));
             }
             // A marker has the epoch of its transaction or the next one, so it must not end an
             // older transaction. The coordinator repeats it after this error.
@@ -470,7 +472,8 @@ impl PartitionCalls {
     /// The result for a marker that is replicated, or that has failed with `error`.
     pub fn marker_result(&self, key: PartitionCallKey, entry: u32, error: ErrorCode) -> Answered {
         let fingerprint = self.pending.get(key).and_then(|it| it.fingerprints.get(&entry)).copied();
-        let result = if error.is_none() { Ok(Answer::WriteMarker(fingerprint)) } else { Err(error) };
+        let result =
+            if error.is_none() { Ok(Answer::WriteMarker(fingerprint)) } else { Err(error) };
         Answered { entry, result }
     }
 

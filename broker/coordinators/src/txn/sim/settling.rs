@@ -7,20 +7,20 @@
 //! - A transaction is settled only if its marker or its coordinator's state was lost.
 //! - A leader commits only what a producer has asked to commit. After a leader's abort, the
 //!   producer cannot commit.
-//! - A commit stays a commit, if Ringlog's coordinator has lost nothing. In version 1, the partition
-//!   must have lost only the marker, and one coordinator must have sent all markers.
+//! - A commit stays a commit, if Ringlog's coordinator has lost nothing. In version 1, the
+//!   partition must have lost only the marker, and one coordinator must have sent all markers.
 //! - No question fences a producer while no log has lost anything.
 //! - In the end, no transaction is open.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringlog_metadata::TopicPartition;
 use ringlog_simulation::{Random, seeds};
 use ringlog_storage::epochs::EpochCache;
 use ringlog_storage::producer::{ProducerBatch, ProducerTable};
 use ringlog_storage::transaction::Marker;
-use ringlog_metadata::TopicPartition;
-use ringlog_wire::{ErrorCode, Uuid};
 use ringlog_wire::api::list_transactions::Question;
+use ringlog_wire::{ErrorCode, Uuid};
 
 use super::partitions::{PARTITIONS, Write};
 use super::producers::{Producer, What};
