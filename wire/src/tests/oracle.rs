@@ -37,6 +37,8 @@ const OWN: &[&str] = &[
     "coordinators",
     "findings",
     "hanging",
+    "sender",
+    "fingerprint",
     "include_http",
     "http_address",
     "http_has_tls",
@@ -179,6 +181,22 @@ fn list_transactions_agrees() {
 }
 
 #[test]
+fn write_txn_markers_agrees() {
+    use write_txn_markers::*;
+    check_with::<WriteTxnMarkersRequest, theirs::WriteTxnMarkersRequest>(1, |it| {
+        for it in &mut it.markers {
+            it.sender = 0;
+        }
+    });
+    check_with::<WriteTxnMarkersResponse, theirs::WriteTxnMarkersResponse>(1, |it| {
+        let topics = it.markers.iter_mut().flat_map(|it| &mut it.topics);
+        for it in topics.flat_map(|it| &mut it.partitions) {
+            it.fingerprint = 0;
+        }
+    });
+}
+
+#[test]
 fn describe_log_dirs_agrees() {
     let without_own_fields = |it: &mut describe_log_dirs::DescribeLogDirsResponse| {
         (it.fitness, it.problems, it.warnings) = Default::default();
@@ -318,8 +336,6 @@ apis! {
     offset_commit_agrees: offset_commit OffsetCommitRequest OffsetCommitResponse 2..=9;
     offset_fetch_agrees: offset_fetch OffsetFetchRequest OffsetFetchResponse 1..=9;
     delete_groups_agrees: delete_groups DeleteGroupsRequest DeleteGroupsResponse 0..=2;
-    write_txn_markers_agrees: write_txn_markers WriteTxnMarkersRequest WriteTxnMarkersResponse
-        1..=1;
     txn_offset_commit_agrees: txn_offset_commit TxnOffsetCommitRequest TxnOffsetCommitResponse
         0..=5;
 }
