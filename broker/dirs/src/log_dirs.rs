@@ -88,6 +88,12 @@ pub struct Visit {
 }
 
 impl LogDir {
+    /// The bytes that the volume can take until only `free_share` of it is free.
+    pub fn room(&self, free_share: f64) -> u64 {
+        let space = self.space.figures();
+        space.free_bytes.saturating_sub((free_share * space.total_bytes as f64) as u64)
+    }
+
     /// Its files, for the storage crate.
     pub fn blocking(&self) -> BlockingDisk {
         BlockingDisk(self.data.clone())
@@ -197,11 +203,8 @@ impl LogDirs {
         let usable = DirIndex::enumerate(&self.open).filter(|(_, dir)| dir.takes_logs());
         let usable: Vec<_> = usable.map(|(at, dir)| (drawbacks(dir), at)).collect();
         let fewest = usable.iter().min()?.0;
-        let candidate = |dir: DirIndex| {
-            let space = self.open[dir].space.figures();
-            let kept_bytes = (FREE_SHARE_MIN * space.total_bytes as f64) as u64;
-            Candidate { dir, room_bytes: space.free_bytes.saturating_sub(kept_bytes) }
-        };
+        let candidate =
+            |dir: DirIndex| Candidate { dir, room_bytes: self.open[dir].room(FREE_SHARE_MIN) };
         let best: Vec<_> =
             usable.iter().filter(|it| it.0 == fewest).map(|it| candidate(it.1)).collect();
         let topic = sources.image.topic(topic_partition.topic).map_or("", |it| &it.name);

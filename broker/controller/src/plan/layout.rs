@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use ringlog_metadata::cluster::balance::{Disks, FREE_SHARE_MIN, Task};
+use ringlog_metadata::cluster::balance::{Disks, FREE_SHARE_MIN, FREE_SHARE_WANTED, Task};
 
 use super::{BYTES_MIN, Broker, Partition, Topic};
 
@@ -18,8 +18,6 @@ const TOLERANCE: f64 = 0.05;
 const TRADE_RATIO_MIN: f64 = 1.5;
 /// The traffic does not count while all partitions together get fewer bytes per second than this.
 const TRAFFIC_MIN: f64 = 1e6;
-/// A broker *lacks room* if less than this part of its disks is free.
-const FREE_SHARE_WANTED: f64 = 0.2;
 /// A volume that other programs fill still has room while it could take all partitions and this
 /// many bytes, which is twice the margin at which a broker refuses producers.
 const AMPLE_BYTES: f64 = (2u64 << 30) as f64;

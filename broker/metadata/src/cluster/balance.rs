@@ -34,6 +34,8 @@ pub const STATE: [&str; 3] = [PLAN, PENDING, THROTTLE];
 pub const OWN_MIN_ISR: [&str; 2] = [Kind::Transactions.topic(), Kind::Shares.topic()];
 /// A disk is *nearly full* if less than this part of it is free. No plan fills it further.
 pub const FREE_SHARE_MIN: f64 = 0.1;
+/// A disk *lacks room* if less than this part of it is free.
+pub const FREE_SHARE_WANTED: f64 = 0.2;
 /// The replicas that the internal topics should have, as in Kafka's defaults.
 const INTERNAL_REPLICAS: usize = 3;
 /// The most partitions that a broker reports, so that its heartbeat stays within the limits of a

@@ -1,10 +1,13 @@
 //! Measures the partitions that a shard leads or copies for a move, while the controller has a
-//! [plan](balance).
+//! [plan](balance). Keeps those copies from filling one of the broker's disks.
 
 use std::collections::BTreeMap;
 
 use ringlog_cluster::membership::handle::MembershipMessage;
-use ringlog_metadata::cluster::balance;
+use ringlog_ids::DirIndex;
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::cluster::balance::{self, FREE_SHARE_WANTED};
+use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
 use ringlog_wire::api::broker_heartbeat::PartitionUsage;
@@ -30,6 +33,7 @@ impl UsageMeter {
             *self = UsageMeter::default();
             return;
         }
+        redirect_copy(cx);
         let now_ms = cx.core.steady_ms();
         match self.began_ms.map(|at| now_ms - at) {
             Some(..SPAN_MS) => return,
@@ -46,12 +50,8 @@ impl UsageMeter {
             let hosted = cx.logs.get(log_key)?;
             let before = self.bytes_in.get(&log_key).copied().unwrap_or(0);
             let written = hosted.counts.bytes_in.saturating_sub(before);
-            let assigned = cx
-                .world
-                .image
-                .partition(hosted.topic_partition.topic, hosted.topic_partition.index)?;
             let is_wanted = cx.world.place(hosted.topic_partition) == Some(Place::Leader(log_key))
-                || assigned.adding.contains(&cx.shared.config.node_id);
+                || is_being_added(cx, hosted.topic_partition);
             is_wanted.then(|| PartitionUsage {
                 topic_id: hosted.topic_partition.topic,
                 partition_index: hosted.topic_partition.index,
@@ -61,5 +61,34 @@ impl UsageMeter {
         };
         let partitions = cx.logs.keys().filter_map(usage).collect();
         cx.shared.cluster.post(MembershipMessage::Usage { shard: cx.world.shard, partitions });
+    }
+}
+
+fn is_being_added(cx: &Context<'_>, of: TopicPartition) -> bool {
+    let assigned = cx.world.image.partition(of.topic, of.index);
+    assigned.is_some_and(|it| it.adding.contains(&cx.shared.config.node_id))
+}
+
+/// Moves a replica that is being added from a disk that lacks room to the roomiest one. Its size
+/// was unknown when it got its disk.
+fn redirect_copy(cx: &Context<'_>) {
+    let dirs = &cx.shared.dirs;
+    let rooms = Vec::from_iter(dirs.open.iter().map(|it| it.room(FREE_SHARE_WANTED)));
+    let usable = DirIndex::enumerate(&dirs.open)
+        .filter(|(_, it)| it.takes_logs() && !is_cordoned(cx.world.config_sources(), &it.path));
+    let Some((room, target)) = usable.map(|(dir, _)| (rooms[dir], dir)).max() else { return };
+    if room == 0 || !rooms.contains(&0) {
+        return;
+    }
+    let logs = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
+    let largest = logs
+        .filter(|it| rooms[it.dir] == 0 && is_being_added(cx, it.topic_partition))
+        .filter(|it| it.partition.log.size_bytes() < room)
+        .max_by_key(|it| it.partition.log.size_bytes());
+    let Some(replica) = largest else { return };
+    let mut homes = dirs.homes();
+    // The room does not count the bytes that another move has yet to copy.
+    if homes.all().all(|(_, it)| it.wanted == it.dir) {
+        homes.request(replica.topic_partition, target);
     }
 }

@@ -95,7 +95,7 @@ impl Story {
     }
 
     /// Sends Ringlog's controller a request, which must succeed.
-    async fn order<R: Message + Debug>(&self, api: &Api, request: impl Message + Debug) {
+    pub async fn order<R: Message + Debug>(&self, api: &Api, request: impl Message + Debug) {
         let mut connection = Connection::open(self.voters()[0].1, WAIT_MAX);
         let response: R = connection.call(api, api.max, &request).await.expect("an answer");
         let is_done = response.errors().iter().all(|it| *it == ErrorCode::ElectionNotNeeded);

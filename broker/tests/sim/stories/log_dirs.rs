@@ -199,6 +199,31 @@ fn new_replicas_go_to_the_disks_in_proportion_to_their_room() {
 }
 
 #[test]
+fn a_replica_that_a_plan_adds_leaves_a_disk_that_runs_out_of_room() {
+    use ringlog_metadata::cluster::balance::PLAN;
+    use ringlog_metadata::image::RESOURCE_BROKER;
+    use ringlog_wire::api::incremental_alter_configs::{API, IncrementalAlterConfigsResponse};
+    tell_with_own(Setup { brokers: 2, ..CLUSTER }, async |story| {
+        story.create_topic("orders", 1, &[2], &[]).await;
+        let values = vec!["x".repeat(200_000); 20];
+        for value in &values {
+            story.produce("orders", value).await;
+        }
+        let plan = [(PLAN, Some("decommission 2 at 100000"))];
+        let request = requests::alter_configs(RESOURCE_BROKER, &[""], plan);
+        story.order::<IncrementalAlterConfigsResponse>(&API, request).await;
+        story.wait_until("the copy begins", || story.is_only_on(1, "orders", 0)).await;
+        // Each disk has 1,024 GiB.
+        for (disk, free_gib) in [(0, 200), (2, 500)] {
+            story.broker(1).machine.disk(disk).fill(free_gib << 30, seconds(120));
+        }
+        story.wait_for_isr("orders", &[1]).await;
+        assert!(story.is_only_on(1, "orders", 1));
+        assert_eq!(story.consume("orders", 0).await, values);
+    });
+}
+
+#[test]
 fn a_replica_that_returns_to_another_disk_is_not_taken_for_one_moved_by_hand() {
     tell_with_own(CLUSTER, async |story| {
         story.create_on("orders", &[1, 2, 3], 1).await;
