@@ -339,6 +339,7 @@ fn batches_are_not_decompressed_without_bound_while_their_coordinator_is_silent(
         assert!(used.abs_diff(budget) < 3 << 20, "{used} of {budget} bytes are used");
         let response: produce::ProduceResponse =
             connection.receive(&produce::API, 12).await.unwrap();
-        assert_eq!(error_of(&response), ErrorCode::None);
+        assert!(response.errors().iter().all(|it| *it == ErrorCode::NotEnoughReplicas));
+        assert_eq!(story.metric(LEADER, &name("used")).await, 0);
     });
 }
