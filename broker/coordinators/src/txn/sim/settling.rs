@@ -133,13 +133,15 @@ struct World {
     config: TxnConfig,
     /// Whether leaders use only what an Apache coordinator would tell them.
     is_apache: bool,
+    /// Whether markers are acknowledged without a fingerprint, as repeated ones are.
+    loses_fingerprints: bool,
     coordinator: Transactions,
     coordinator_epoch: i32,
     deposed: Option<Transactions>,
     log: Vec<Vec<TransactionRecord>>,
     state_losses: usize,
     has_lost_batches: bool,
-    /// The ids and epochs of the producers whose markers were in flight at a failover.
+    /// The ids and epochs of the producers whose fingerprints may not have reached the log.
     interrupted: BTreeSet<(i64, i16)>,
     next_producer_id: i64,
     /// Each producer, with its request in flight.
@@ -163,6 +165,7 @@ impl World {
         };
         World {
             is_apache: rng.chance(1, 4),
+            loses_fingerprints: rng.chance(1, 4),
             rng,
             now_ms: 1_000_000,
             coordinator: Transactions::new(config.clone(), &Default::default()),
@@ -197,7 +200,7 @@ impl World {
                 90..94 => self.change_leader(partition, loses_markers),
                 94 => self.fail_over(loses_state),
                 95 => self.pass(300),
-                96..110 => self.leader_acts(PARTITIONS.len() + partition),
+                96..140 => self.leader_acts(PARTITIONS.len() + partition),
                 _ => self.leader_acts(partition),
             }
         }
@@ -381,7 +384,11 @@ impl World {
                     self.truth.entry(*txn).or_default().ended_in.insert(at);
                 }
             }
-            fingerprint = leader.view(at).fingerprint(producer_id);
+            if self.loses_fingerprints {
+                self.interrupted.insert((producer_id, producer_epoch));
+            } else {
+                fingerprint = leader.view(at).fingerprint(producer_id);
+            }
             leader.append(Batch::Marker(marker));
             ErrorCode::None
         };
