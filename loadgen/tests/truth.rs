@@ -84,7 +84,8 @@ fn no_fetch_waits_behind_another() {
 #[test]
 fn a_consumer_that_is_left_waiting_says_so() {
     let broker = Broker::start(1);
-    run(&broker, "--topic t --messages 2000");
+    // Fixed batches reach each partition. A consumer whose partitions are empty would not wait.
+    run(&broker, "--topic t --messages 2000 --batch-messages 10");
     broker.state().pause = Duration::ZERO..Duration::from_secs(9999);
     let line = format!("{} --repeat --duration 2 --consumers 2 --max-wait-ms 50", crate::CONSUME);
     let report = run(&broker, &line);
