@@ -166,8 +166,8 @@ pub struct Producing {
     /// The number of producers. Each has one connection to each leader
     #[arg(long, alias = "connections", default_value_t = 4)]
     pub producers: usize,
-    /// Messages per second of all producers, such as 500k. Latency counts from the time at which a
-    /// message was due. With 0, the producers send as fast as the broker answers
+    /// Messages per second of all producers, such as 500k. Each message is due at a random time,
+    /// from which its latency counts. With 0, the producers send as fast as the broker answers
     #[arg(long, default_value_t = 0, value_parser = parse_amount)]
     pub rate: u64,
     /// The size of each message's value
@@ -211,6 +211,11 @@ pub struct Producing {
     /// Send batches of exactly this many messages, which all become due at once
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["linger_ms", "batch_bytes"])]
     pub batch_messages: Option<usize>,
+    /// Take --batch-messages and --partitions-per-request from the workload. That measures the cost
+    /// of a request, and not the highest rate, because the batches cannot grow
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = ArgAction::Set, default_value_t = false)]
+    pub fixed_batches: bool,
     /// With --batch-messages, how many batches become due together and share a request
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     pub partitions_per_request: usize,
@@ -342,6 +347,15 @@ impl Options {
         self.duration.or((is_endless && self.messages.is_none()).then_some(DURATION_DEFAULT))
     }
 
+    /// The most messages that the producers make, including the warm-up, if that is known.
+    pub fn messages_max(&self) -> Option<u64> {
+        let scheduled = match self.producing.rate {
+            0 => None,
+            rate => self.seconds().map(|it| ((self.warmup + it) * rate as f64).round() as u64),
+        };
+        scheduled.into_iter().chain(self.messages).min()
+    }
+
     /// Checks that the values are in their ranges and make sense together.
     ///
     /// # Errors
@@ -360,7 +374,12 @@ impl Options {
         let rules = [
             (
                 has_even_keys || producing.batch_messages.is_none(),
-                "these --keys load the partitions unevenly: use --linger-ms, not --batch-messages",
+                "these --keys load the partitions unevenly, so batches cannot have a fixed size",
+            ),
+            (
+                !producing.fixed_batches || producing.batch_messages.is_some(),
+                "--fixed-batches needs a workload with that table, and excludes --linger-ms and \
+                 --batch-bytes",
             ),
             (self.duration != Some(0.0), "--duration must be above 0"),
             (self.timeout > 0.0, "--timeout must be above 0"),

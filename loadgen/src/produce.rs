@@ -2,7 +2,8 @@
 //! the batches to their leaders and handles the responses.
 //!
 //! Invariant: each message that was due becomes exactly one sample. That happens when it is
-//! acknowledged, or when it is given up at the end of the run.
+//! acknowledged, or when it is given up at the end of the run. At full load, what is still in the
+//! buffer then does not count as due.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -33,6 +34,7 @@ mod accumulator;
 pub mod batches;
 pub mod keys;
 pub mod payload;
+mod schedule;
 mod source;
 mod transactions;
 
@@ -266,6 +268,11 @@ impl Client for Producer {
         match self.phase {
             Phase::Running if cx.now >= cx.stop_at => {
                 self.phase = Phase::Draining;
+                let options = &cx.options.producing;
+                if options.rate == 0 && options.batch_messages.is_none() {
+                    // Nobody has asked for these messages. They only kept the buffer full.
+                    self.state.accumulator.give_up(false, drop);
+                }
                 cx.counts.overdue +=
                     self.source.stop(cx.stop_at) + self.state.accumulator.unacknowledged;
             }

@@ -146,9 +146,8 @@ fn check_space(
     message_bytes: f64,
     volumes: &[Directory],
 ) -> Result<(), Error> {
-    let seconds = options.seconds().map(|seconds| seconds + options.warmup);
-    let scheduled = seconds.map(|seconds| (seconds * options.producing.rate as f64) as u64);
-    let messages = scheduled.into_iter().chain(options.messages).min().unwrap_or(0);
+    let may_end_earlier = options.producing.rate == 0 && options.seconds().is_some();
+    let messages = if may_end_earlier { 0 } else { options.messages_max().unwrap_or(0) };
     let may_delete = |key: &String| key.contains("retention") || key == "cleanup.policy";
     let topics = &options.topics;
     let stays = !topics.append && !topics.topic_config.iter().any(|(key, _)| may_delete(key));

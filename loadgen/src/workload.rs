@@ -1,7 +1,7 @@
 //! Workload files, and how they combine with the command line.
 //!
-//! The keys of a TOML file are the long names of the [`Options`]. Those in its table `full-load`
-//! apply only without a rate, and those in `fixed-rate` only with one. A file is turned into
+//! The keys of a TOML file are the long names of the [`Options`]. Those in its table
+//! `fixed-batches` apply only if the user asks for batches of a fixed size. A file is turned into
 //! options that precede the user's, so both are parsed and checked by the same code.
 
 use std::path::Path;
@@ -26,7 +26,7 @@ macro_rules! files {
 /// The names and texts of the workloads that are built into the program.
 pub const BUILT_IN: &[(&str, &str)] = files! {
     "production" "sticky" "keyed" "wide" "single" "lz4" "zstd" "bulk" "fanout"
-    "retention" "backlog" "replay"
+    "many" "burst" "retention" "backlog" "replay"
 };
 
 /// The options that say where a run writes. A file from someone else must not choose that.
@@ -81,13 +81,13 @@ pub fn resolve(defaults: &[&str], words: &[String]) -> Result<Options, Error> {
     if let Some(name) = options.workload.take() {
         let with_file = || -> anyhow::Result<Options> {
             let file = read(&name)?;
-            let rate: Vec<_> =
-                file.always.iter().filter(|it| it.starts_with("--rate")).cloned().collect();
-            let has_rate = parse(&rate)?.producing.rate > 0;
-            let mut all =
-                [file.always, if has_rate { file.fixed_rate } else { file.full_load }].concat();
-            for (chosen, replaced) in [(LINGERING, FIXED), (FIXED, LINGERING)] {
-                all.retain(|it| !is_of(replaced, it) || !words.iter().any(|it| is_of(chosen, it)));
+            let mut all = file.always;
+            if options.producing.fixed_batches || words.iter().any(|it| is_of(FIXED, it)) {
+                all.retain(|it| !is_of(LINGERING, it));
+                all.extend(file.fixed_batches);
+            }
+            if words.iter().any(|it| is_of(LINGERING, it)) {
+                all.retain(|it| !is_of(FIXED, it));
             }
             Ok(parse(&all)?)
         };
@@ -101,8 +101,7 @@ pub fn resolve(defaults: &[&str], words: &[String]) -> Result<Options, Error> {
 #[derive(Default)]
 struct File {
     always: Vec<String>,
-    full_load: Vec<String>,
-    fixed_rate: Vec<String>,
+    fixed_batches: Vec<String>,
 }
 
 fn read(name: &str) -> anyhow::Result<File> {
@@ -118,14 +117,18 @@ fn read(name: &str) -> anyhow::Result<File> {
     }
     let mut table = text.parse::<Table>()?;
     let folder = Path::new(name).parent().unwrap_or(Path::new(""));
-    let mut section = |name| match table.remove(name) {
-        Some(Value::Table(section)) => words(section, folder),
-        Some(_) => Err(anyhow!("`{name}` must be a table")),
-        None => Ok(Vec::new()),
+    if table.contains_key("full-load") || table.contains_key("fixed-rate") {
+        bail!(
+            "rename the table `full-load` to `fixed-batches`, and move the keys of `fixed-rate` \
+               to the top of the file"
+        );
+    }
+    let fixed_batches = match table.remove("fixed-batches") {
+        Some(Value::Table(section)) => words(section, folder)?,
+        Some(_) => bail!("`fixed-batches` must be a table"),
+        None => Vec::new(),
     };
-    let full_load = section("full-load")?;
-    let fixed_rate = section("fixed-rate")?;
-    Ok(File { always: words(table, folder)?, full_load, fixed_rate })
+    Ok(File { always: words(table, folder)?, fixed_batches })
 }
 
 /// Turns a table into options. `folder` holds its file.

@@ -7,7 +7,7 @@ use ringlog_testkit::TemporaryFolder;
 use crate::{assert_has, words};
 
 #[test]
-fn options_override_a_file_and_the_rate_chooses_its_table() {
+fn options_override_a_file_and_batches_are_fixed_only_on_request() {
     for (name, _) in BUILT_IN {
         resolve(&[], &words(name)).unwrap();
     }
@@ -15,10 +15,11 @@ fn options_override_a_file_and_the_rate_chooses_its_table() {
         let producing = resolve(&["--producers=1"], &words(line)).unwrap().producing;
         (producing.producers, producing.rate, producing.batch_messages, producing.linger_ms)
     };
-    assert_eq!(shape("single"), (50, 0, Some(1), 5.0));
+    assert_eq!(shape("single"), (50, 0, None, 0.0));
+    assert_eq!(shape("single --fixed-batches"), (50, 0, Some(1), 5.0));
     assert_eq!(shape("single --rate 1.5M --producers 3"), (3, 1_500_000, None, 0.0));
     assert_eq!(shape("keyed --linger-ms 1"), (50, 0, None, 1.0));
-    assert_eq!(shape("fanout --rate 0"), (20, 0, Some(1), 5.0));
+    assert_eq!(shape("fanout --rate 0 --batch-messages 3"), (20, 0, Some(3), 5.0));
 }
 
 #[test]
@@ -67,7 +68,8 @@ fn what_is_wrong_in_a_file_is_named() {
     let folder = TemporaryFolder::empty();
     for (name, text, expected) in [
         ("a.toml", "partitons = 3", "a.toml: unknown key `partitons`"),
-        ("a.toml", "[fixed-rate]\nlinger = 3", "unknown key `linger`"),
+        ("a.toml", "[fixed-batches]\nlinger = 3", "unknown key `linger`"),
+        ("a.toml", "[full-load]\nbatch-messages = 3", "rename the table"),
         ("a.toml", "partitions = \"many\"", "invalid value 'many' for '--partitions"),
         ("a.toml", "topic = \"orders\"", "`topic` can only be given on the command line"),
         ("a.toml", "bootstrap.servers = \"a:1\"", "can only be given on the command line"),
@@ -88,7 +90,9 @@ fn options_that_contradict_each_other_are_refused() {
         ("stiky", "lists the built-in workloads"),
         ("--linger-ms 5 --batch-messages 4", "cannot be used with"),
         ("--partitions-per-request 4", "needs --batch-messages"),
-        ("keyed --keys zipf:1000", "load the partitions unevenly"),
+        ("burst --fixed-batches", "needs a workload with that table"),
+        ("keyed --fixed-batches --linger-ms 1", "excludes --linger-ms"),
+        ("keyed --fixed-batches --keys zipf:1000", "load the partitions unevenly"),
         ("--transactional 0", "invalid value '0'"),
         ("--transactional 1 --acks 1", "--transactional needs idempotence"),
         ("--idempotent --inflight 6", "an --inflight of at most 5"),

@@ -26,7 +26,16 @@ fn what_is_made_in_any_way_is_read_and_checked() {
 }
 
 #[test]
-fn at_full_load_the_workloads_have_their_shapes() {
+fn at_full_load_batches_grow_and_the_buffers_are_not_drained_at_the_end() {
+    let broker = Broker::start(1);
+    broker.state().delay = std::time::Duration::from_millis(500);
+    let report = run(&broker, "keyed --producers 1 --duration 1 --drain 600");
+    assert!(report.work.messages > 10 * report.work.batches, "{}", report.text());
+    assert!(report.work.requests <= 15 && report.counts.unsent == 0, "{}", report.text());
+}
+
+#[test]
+fn with_fixed_batches_the_workloads_have_their_shapes() {
     for (name, width, messages, bytes) in [
         ("sticky", 1, 16, 1000..1020),
         ("keyed", 16, 1, 1060..1080),
@@ -37,9 +46,8 @@ fn at_full_load_the_workloads_have_their_shapes() {
         ("bulk", 1, 640, 100..111),
     ] {
         let broker = Broker::start(1);
-        let work =
-            run(&broker, &format!("{name} --producers 2 --messages {}", 20 * width * messages))
-                .work;
+        let line = format!("{name} --fixed-batches --producers 2");
+        let work = run(&broker, &format!("{line} --messages {}", 20 * width * messages)).work;
         assert_eq!(broker.state().widths, [width].into(), "{name}");
         assert_eq!(broker.state().batches, vec![messages as u32; 20 * width], "{name}");
         assert!(bytes.contains(&(work.bytes / work.messages)), "{name}: {work:?}");

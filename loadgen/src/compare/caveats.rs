@@ -118,7 +118,10 @@ impl Caveats {
             self.add(&[], "At full load, batches fill without lingering, so give a --rate.");
         }
         if differs("keys") && rows[0].setting("batch-messages").is_some() {
-            self.add(&[], "Keys make batches smaller, but these had a fixed size. Give a --rate.");
+            self.add(&[], "Keys make batches smaller, but these had a fixed size.");
+        }
+        if rate == 0 && rows.iter().any(|row| row.setting("batch-messages").is_some()) {
+            self.add(&[], "Batches of a fixed size do not reach a broker's highest rate.");
         }
         if only_one("io", "buffered") {
             self.add(&[Cpu], "The CPU time of io=buffered lacks the kernel's write-back.");

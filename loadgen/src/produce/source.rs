@@ -2,8 +2,8 @@
 //!
 //! An *event* is one message. With `--batch-messages` it is one request's worth of full batches.
 //!
-//! Invariant: with a rate, the time of an event depends only on its number. Each producer's events
-//! are evenly spaced, and the rates of all producers add up to the rate of the run.
+//! With a rate, messages are due at random times, as those of independent users are. Requests of
+//! `--batch-messages` are evenly spaced, and the producers take turns in sending them.
 
 use fastrand::Rng;
 use ringlog_wire::batch::HEADER_BYTES;
@@ -11,6 +11,7 @@ use ringlog_wire::batch::HEADER_BYTES;
 use super::accumulator::Accumulator;
 use super::batches::Batches;
 use super::keys::Sampler;
+use super::schedule::Schedule;
 use crate::measure::meter::{DueTimes, Meter, NEVER, Nanos, SECOND};
 use crate::options::Options;
 
@@ -22,24 +23,6 @@ const EVENTS_MAX: u64 = 1 << 22;
 const EVENTS_PER_STEP: u64 = 4096;
 /// Events that are given up enter the histogram in at most this many groups.
 const GROUPS_MAX: u64 = 2000;
-/// The largest fraction by which a producer's rate differs from the mean rate.
-const DEVIATION_MAX: f64 = 0.1;
-
-/// How many events producer `number` of `producers` has more than the `mean`, or fewer if negative.
-///
-/// Producers with equal rates would fill their batches in step. Their requests would then arrive in
-/// bursts, which cost a broker much less than the requests of independent applications. So the
-/// producers form pairs, in which one takes over some events of the other, the same in every run.
-fn events_taken_over(number: u64, producers: u64, mean: u64) -> i64 {
-    let events = (Rng::with_seed(number / 2).f64() * DEVIATION_MAX * mean as f64) as i64;
-    if !number.is_multiple_of(2) {
-        -events
-    } else if number + 1 == producers {
-        0
-    } else {
-        events
-    }
-}
 
 enum Partitioner {
     /// Full batches go to `width` partitions at once. All partitions take turns in a random order.
@@ -63,13 +46,10 @@ enum Partitioner {
 pub struct Source {
     partitioner: Partitioner,
     random: Rng,
-    /// The time between two events. It is 0 at full load.
-    interval: f64,
-    /// The fraction of an interval by which this producer's events are shifted.
-    phase: f64,
-    next: u64,
-    /// The number of the first event that will not happen.
-    end: u64,
+    /// It is `None` at full load.
+    schedule: Option<Schedule>,
+    /// How many events are still to happen.
+    remaining: u64,
     event_messages: u64,
     /// No event happens while the producer has this many unacknowledged messages.
     window: u64,
@@ -110,31 +90,24 @@ impl Source {
         let in_flight = (producing.inflight * leaders) as u64 * event_messages;
         let buffered = ((BUFFER_BYTES / batches.record_bytes) as u64)
             .min(EVENTS_MAX / producers / width as u64 * event_messages);
-        let events = options.messages.map_or(u64::MAX, |all| all.div_ceil(event_messages));
-        let seconds = options.seconds().map_or(f64::MAX, |measured| options.warmup + measured);
-        let mean = events.min((producing.rate as f64 * seconds) as u64) / producers;
-        let taken_over = match producing.batch_messages {
-            // Full batches cannot fall into step, because the producers take turns in sending them.
-            Some(_) => 0,
-            None => events_taken_over(number, producers, mean),
+        let events = options.messages_max().map_or(u64::MAX, |all| all.div_ceil(event_messages));
+        let remaining = events.saturating_sub(number).div_ceil(producers);
+        // This is the mean time between two events of the whole run.
+        let gap = event_messages as f64 * SECOND as f64 / producing.rate as f64;
+        let schedule = match (producing.rate, producing.batch_messages) {
+            (0, _) => None,
+            (_, Some(_)) => Some(Schedule::even(gap * number as f64, gap * producers as f64)),
+            (_, None) => Some(Schedule::random(remaining, gap * events as f64, random.fork())),
         };
-        let (interval, window) = match (producing.rate, producing.batch_messages) {
-            (0, Some(_)) => (0.0, in_flight),
-            (0, None) => (0.0, buffered.max(in_flight)),
-            (rate, _) => {
-                let pace = 1.0 + taken_over as f64 / mean.max(1) as f64;
-                let seconds = (event_messages * producers) as f64 / rate as f64 / pace;
-                (seconds * SECOND as f64, buffered.max(in_flight))
-            }
+        let window = match (producing.rate, producing.batch_messages) {
+            (0, Some(_)) => in_flight,
+            _ => buffered.max(in_flight),
         };
-        let equal_share = events.saturating_sub(number).div_ceil(producers);
         Source {
             partitioner,
             random,
-            interval,
-            phase: number as f64 / producers as f64,
-            next: 0,
-            end: equal_share.saturating_add_signed(taken_over),
+            schedule,
+            remaining,
             event_messages,
             window,
             blocked_at: 0,
@@ -142,42 +115,30 @@ impl Source {
         }
     }
 
-    fn time_of(&self, event: u64) -> Nanos {
-        ((event as f64 + self.phase) * self.interval) as Nanos
-    }
-
-    /// How many events are due before `time`.
-    fn due_before(&self, time: Nanos) -> u64 {
-        if self.interval > 0.0 {
-            self.end.min((time as f64 / self.interval - self.phase).ceil() as u64)
-        } else {
-            self.next
-        }
-    }
-
     /// Cancels the events that are not due before `time`, which has passed. Returns how many
     /// messages are due and have not been admitted.
     pub fn stop(&mut self, time: Nanos) -> u64 {
-        self.end = self.due_before(time).max(self.next);
-        (self.end - self.next) * self.event_messages
+        let due = self.schedule.as_ref().map_or(0, |schedule| schedule.expected_before(time));
+        self.remaining = self.remaining.min(due);
+        self.remaining * self.event_messages
     }
 
     /// Whether all events have happened.
     pub fn is_exhausted(&self) -> bool {
-        self.next == self.end
+        self.remaining == 0
     }
 
     /// Cancels all events, and returns those that were due before `time`.
     pub fn give_up(&mut self, time: Nanos) -> Vec<DueTimes> {
         self.stop(time);
-        let first = self.next;
-        let end = std::mem::replace(&mut self.end, self.next);
-        let step = (end - first).div_ceil(GROUPS_MAX).max(1);
+        let due = std::mem::take(&mut self.remaining);
+        let Some(schedule) = &self.schedule else { return Vec::new() };
+        let step = due.div_ceil(GROUPS_MAX).max(1);
         let group = |start: u64| {
-            let events = step.min(end - start);
-            DueTimes::at(self.time_of(start + events / 2), events * self.event_messages)
+            let events = step.min(due - start);
+            DueTimes::at(schedule.expected_time(start + events / 2), events * self.event_messages)
         };
-        (first..end).step_by(step as usize).map(group).collect()
+        (0..due).step_by(step as usize).map(group).collect()
     }
 
     /// Hands the messages that are due to the accumulator, and returns when to call again. `delay`
@@ -187,16 +148,17 @@ impl Source {
             self.blocked_at = now;
         }
         for _ in 0..EVENTS_PER_STEP {
-            let due = if self.interval > 0.0 { self.time_of(self.next) } else { now };
+            let due = self.schedule.as_ref().map_or(now, Schedule::due);
             self.is_blocked = to.unacknowledged >= self.window;
             if self.is_exhausted() || self.is_blocked {
                 return NEVER;
             } else if due > now {
                 return due;
-            } else if self.interval > 0.0 {
+            } else if let Some(schedule) = &mut self.schedule {
+                schedule.advance();
                 delay.waited(now, &DueTimes::at(due.max(self.blocked_at), 1));
             }
-            self.next += 1;
+            self.remaining -= 1;
             self.place(now, due, to);
         }
         now
@@ -254,6 +216,7 @@ mod tests {
 
     #[test]
     fn producers_do_not_send_their_requests_in_step() {
+        fastrand::seed(1);
         for line in ["sticky --rate 100k", "keyed --rate 50k"] {
             let mut producers = producers(line);
             let mut meter = Meter::default();
@@ -276,27 +239,27 @@ mod tests {
         }
     }
 
+    /// How many messages of a run are due before `time`.
+    fn due_before(line: &str, time: Nanos) -> u64 {
+        producers(line).iter_mut().map(|(source, _)| source.stop(time)).sum()
+    }
+
     #[test]
-    fn the_producers_share_the_rate_and_the_messages_and_end_together() {
+    fn the_producers_share_the_messages_and_end_in_time() {
         let sizes = [(1, 7), (2, 100_003), (3, 2), (16, 100), (50, 500), (50, 1049), (51, 100_003)];
         for (count, messages) in sizes {
-            let all = producers(&format!("--rate 100 --messages {messages} --producers {count}"));
-            let sources = || all.iter().map(|(source, _)| source);
-            let rate: f64 = sources().map(|it| SECOND as f64 / it.interval).sum();
-            assert!((rate - 100.0).abs() < 0.001, "{count} producers have the rate {rate}");
-            assert_eq!(sources().map(|it| it.end).sum::<u64>(), messages);
+            let line = format!("--rate 100 --messages {messages} --producers {count}");
+            assert_eq!(due_before(&line, NEVER), messages);
             // A later end would count as a rate that the broker has missed.
-            let in_time = messages * SECOND / 100 * 101 / 100;
-            assert_eq!(sources().map(|it| it.due_before(in_time)).sum::<u64>(), messages);
+            assert_eq!(due_before(&line, messages * SECOND / 100), messages);
         }
     }
 
     #[test]
     fn a_short_run_has_as_many_messages_as_its_rate_and_duration_say() {
         for count in [1, 4, 16, 50] {
-            let all = producers(&format!("--rate 200 --duration 1 --producers {count}"));
-            let due: u64 = all.iter().map(|(source, _)| source.due_before(SECOND - 1)).sum();
-            assert_eq!(due, 200, "with {count} producers");
+            let line = format!("--rate 200 --duration 1 --producers {count}");
+            assert_eq!(due_before(&line, SECOND), 200, "with {count} producers");
         }
     }
 }
