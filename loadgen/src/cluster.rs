@@ -21,6 +21,8 @@ pub mod watch;
 
 /// The leader of a partition that has none.
 pub const NO_LEADER: i32 = -1;
+/// Kafka's number for a broker in DescribeConfigs.
+pub const RESOURCE_BROKER: i8 = 4;
 
 /// A topic of the run.
 #[derive(Debug)]
@@ -174,6 +176,14 @@ impl Cluster {
         let addresses = brokers.map(|it| (it.node_id, format!("{}:{}", it.host, it.port)));
         self.view().addresses.extend(addresses);
         Ok(answer)
+    }
+
+    /// Whether the first broker has a setting that only Ringlog knows.
+    pub fn is_ringlog(&self) -> bool {
+        let Some(broker) = self.view().addresses.keys().next().copied() else { return false };
+        let ask = |mut control: Control| control.settings(RESOURCE_BROKER, &broker.to_string());
+        let settings = self.connect(broker).and_then(ask).unwrap_or_default();
+        settings.iter().any(|setting| setting.name.starts_with("ringlog."))
     }
 
     /// Makes these topics the run's.

@@ -33,9 +33,9 @@ pub struct Arguments {
     #[arg(default_value = "sticky")]
     workloads: Vec<String>,
     /// Compare these values. The key is an option of `run` or of `ringlog`, a setting of
-    /// Kafka's clients or brokers, `nodes` or `broker`. A broker is `ringlog`, the path of another
-    /// build, or the HOST:PORT of a running broker of any kind, and `NAME@` in front names it. You
-    /// can repeat this option
+    /// Kafka's clients or brokers, `nodes`, `data-dir` or `broker`. A broker is `ringlog`, the path
+    /// of another build, or the HOST:PORT of a running broker of any kind, and `NAME@` in front
+    /// names it. You can repeat this option
     #[arg(long, value_name = "KEY=A,B", value_parser = parse_pair)]
     vary: Vec<(String, String)>,
     /// Give such a key the same value in all configurations. You can repeat this option
@@ -65,7 +65,7 @@ pub struct Arguments {
     /// The CPUs of the nodes that are started [default: those that the load does not use]
     #[arg(long, value_name = "LIST", value_parser = parse_cpus)]
     broker_cpus: Option<CpuList>,
-    /// The CPUs of the load [default: a quarter of all, and at least one]
+    /// The CPUs of the load [default: a quarter of the cores, or all if no broker is local]
     #[arg(long, value_name = "LIST", value_parser = parse_cpus)]
     load_cpus: Option<CpuList>,
     /// The nodes keep their data in a new folder below this one, which is deleted after each run.
@@ -250,7 +250,7 @@ impl Session<'_> {
         self.results.runs += 1;
         let name = format!("{:03}-{}", self.results.runs, configuration.label);
         let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
-        let mut nodes = configuration.start(&self.arguments.data_dir, &mut options)?;
+        let mut nodes = configuration.start(&mut options)?;
         if nodes.is_none() && is_first && self.arguments.prewarm > 0.0 {
             let row = self.results.row(
                 &configuration.workload,
@@ -260,10 +260,6 @@ impl Session<'_> {
             if !prewarm::until_level(&options, self.arguments.prewarm)? {
                 row.warnings.insert("The broker was still getting faster after --prewarm.".into());
             }
-        }
-        // What the last run has left in the page cache must not be written during this one.
-        for dir in &self.arguments.data_dir {
-            let _ = std::fs::File::open(dir).map(rustix::fs::syncfs);
         }
         let log = format!("{name:.100}.hlog");
         let path = self.folder.join(&log);

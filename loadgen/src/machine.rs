@@ -1,5 +1,7 @@
 //! The machine and the build that a report comes from.
 
+use std::net::{ToSocketAddrs, UdpSocket};
+
 use ringlog_shard::placement::Cpus;
 use rustix::thread::{CpuSet, sched_setaffinity};
 use serde::{Deserialize, Serialize};
@@ -51,6 +53,17 @@ impl Host {
 pub fn allowed_cpus() -> Vec<usize> {
     let Cpus { cores, siblings } = Cpus::allowed();
     [cores, siblings].concat()
+}
+
+/// Whether the host of a `HOST:PORT` is this machine. Only such an address can be bound.
+pub(crate) fn is_local(address: &str) -> bool {
+    let resolved = address.to_socket_addrs();
+    resolved.is_ok_and(|mut all| all.any(|it| UdpSocket::bind((it.ip(), 0)).is_ok()))
+}
+
+/// How many of this machine's `cores` the load takes by default. It leaves most to local brokers.
+pub(crate) fn load_cores(cores: usize, has_local_brokers: bool) -> usize {
+    if has_local_brokers { cores.div_ceil(4) } else { cores }
 }
 
 /// Calls `action` with the calling thread restricted to `cpus`. The threads and processes that it

@@ -73,9 +73,12 @@ fn measure(defaults: &[&str]) -> Result<(String, u8), Error> {
     let words = std::env::args_os().skip(2).map(|word| word.into_string());
     let words = words.collect::<Result<Vec<_>, _>>();
     let words = words.map_err(|word| Error::Usage(format!("{word:?} is not UTF-8")))?;
-    let options = workload::resolve(defaults, &words)?;
+    let mut options = workload::resolve(defaults, &words)?;
     if defaults == CONSUME && options.writes() {
         return Err(Error::Usage("this workload writes, so use `run` instead of `consume`".into()));
+    }
+    if options.workload.as_deref().is_some_and(workload::is_built_in) {
+        options = workload::resolve_for(run::count_shards(&options), defaults, &words)?;
     }
     let report = run::run(&options)?;
     let code = if report.is_success() { 3 * u8::from(report.is_rate_missed) } else { 1 };

@@ -3,9 +3,12 @@
 
 pub(crate) mod arrivals;
 pub(crate) mod collector;
+pub(crate) mod disk;
+pub mod emulation;
 pub mod hdr_log;
 mod live;
 pub mod meter;
+mod metrics;
 pub mod settings;
 mod summary;
 pub mod usage;

@@ -7,9 +7,11 @@ use anyhow::{Context, anyhow, bail};
 use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Parser, ValueEnum};
 use ringlog_client::Security;
+use ringlog_shard::placement::Cpus;
 use ringlog_wire::batch::Compression;
 
 use crate::error::Error;
+use crate::machine::{is_local, load_cores};
 use crate::net::control::read_security;
 use crate::produce::keys::Keys;
 use crate::produce::payload::Payload;
@@ -103,17 +105,30 @@ pub struct Options {
     /// Stop before a broker's disk has less free space than this. 0 turns the check off
     #[arg(long, default_value = "2G", value_name = "BYTES", value_parser = parse_amount)]
     pub keep_free: u64,
+    /// Flush the file systems of brokers on this machine before and after the run. That tells the
+    /// disks' bytes for each byte of records, and whether the disks could bear the rate for ever
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = ArgAction::Set, default_value_t = false)]
+    pub sync_disks: bool,
     /// Write messages with sequence numbers and checksums, and check them when reading
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(action = ArgAction::Set, default_value_t = false)]
     pub verify: bool,
-    /// Run one worker on each of these CPUs, such as 1 or 4-7,12 [default: one unpinned worker]
+    /// The threads that make the load [default: one for each core, or for a quarter of the cores if
+    /// the broker is on this machine]
+    #[arg(long, value_name = "COUNT", conflicts_with = "cpus")]
+    pub workers: Option<usize>,
+    /// Run one worker on each of these CPUs, such as 1 or 4-7,12
     #[arg(long, alias = "cpu", value_name = "LIST", value_parser = parse_cpus)]
     pub cpus: Option<CpuList>,
     /// Poll without sleeping for this long before a message is due. Otherwise the time to wake up
     /// counts as latency [default: 1500 with --cpus, and otherwise 0]
     #[arg(long, value_name = "MICROS")]
     pub spin_micros: Option<u32>,
+    /// The port of `--http-listen` on Ringlog nodes whose processes are not visible here. Their
+    /// metrics tell their CPU time and their shards
+    #[arg(long, default_value_t = 9644, value_name = "PORT")]
+    pub metrics_port: u16,
     /// Print only one JSON object, and no progress
     #[arg(long)]
     pub json: bool,
@@ -322,7 +337,22 @@ impl Options {
 
     /// How many worker threads run.
     pub fn workers(&self) -> usize {
-        self.cpus.as_ref().map_or(1, |cpus| cpus.0.len())
+        self.cpus.as_ref().map(|cpus| cpus.0.len()).or(self.workers).unwrap_or(1)
+    }
+
+    /// The default of `--workers` on this machine. Each worker has at least one client.
+    pub(crate) fn default_workers(&self) -> usize {
+        let Options { producing, consuming, topics, .. } = self;
+        if consuming.check_acks.is_some() {
+            return 1;
+        }
+        // This also obeys the CPU quota of a container.
+        let usable = std::thread::available_parallelism().map_or(1, usize::from);
+        let cores = Cpus::allowed().cores.len().min(usable);
+        let has_local_brokers = self.bootstrap_server.split(',').any(|it| is_local(it.trim()));
+        let sets = if topics.per_topic { topics.count } else { 1 };
+        let clients = sets * (producing.producers + consuming.groups * consuming.consumers);
+        load_cores(cores, has_local_brokers).min(clients).max(1)
     }
 
     /// Whether producers run during the measurement.
@@ -438,6 +468,7 @@ impl Options {
             ("--consumers", consuming.consumers, 1, CLIENTS_MAX),
             ("--consumers of all --groups", consumers, 0, CLIENTS_MAX),
             ("--partitions of all producers or groups", positions, 0, 10_000_000),
+            ("--workers", self.workers(), 1, 1024),
             ("--inflight", producing.inflight, 1, 1024),
             ("--message-bytes", message_bytes, bytes_min, REQUEST_BYTES_MAX),
             ("--batch-bytes", producing.batch_bytes, 0, REQUEST_BYTES_MAX),

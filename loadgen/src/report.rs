@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::Host;
-use crate::measure::meter::{Meter, Nanos};
+use crate::measure::meter::Meter;
 use crate::measure::settings::Settings;
 use crate::measure::usage::Usage;
 use crate::verify::checker::Verdict;
@@ -123,9 +123,9 @@ pub struct Counts {
     /// The seconds from the start until each group had reached the end of each partition once.
     #[serde(skip)]
     pub(crate) caught_up_after: f64,
-    /// The time after the warm-up in which the workers polled without finding work.
-    #[serde(skip)]
-    pub(crate) spun: Nanos,
+    /// The CPU time of the busiest worker after the warm-up, without its polling for work.
+    #[serde(default)]
+    pub busiest_worker_seconds: f64,
     /// The successful commits of offsets.
     pub offset_commits: u64,
     /// The connections that were opened after the start.
@@ -162,7 +162,7 @@ impl Counts {
             unread: self.unread + other.unread,
             lag: self.lag + other.lag,
             caught_up_after: self.caught_up_after.max(other.caught_up_after),
-            spun: self.spun + other.spun,
+            busiest_worker_seconds: self.busiest_worker_seconds.max(other.busiest_worker_seconds),
             offset_commits: self.offset_commits + other.offset_commits,
             reconnections: self.reconnections + other.reconnections,
             retries: self.retries + other.retries,
@@ -213,6 +213,12 @@ pub struct Report {
     /// The use of CPU and disk after the warm-up.
     #[serde(flatten)]
     pub usage: Usage,
+    /// The bytes that the disks wrote for each byte of records, with all replicas and up to the
+    /// final flush. It needs `--sync-disks`.
+    pub write_amplification: Option<f64>,
+    /// The messages per second that the consumers and the disks could have followed. It is the rate
+    /// of `work` unless one of them was behind.
+    pub sustained_rate: Option<f64>,
     /// Whether the broker has not kept up with the rate.
     pub is_rate_missed: bool,
     /// Whether the generator was so busy that it may have limited the rate.
@@ -221,6 +227,12 @@ pub struct Report {
     /// Whether the consumers have not kept up with the producers.
     #[serde(default)]
     pub are_consumers_behind: bool,
+    /// Whether the disks needed more time for the run's data than the run took.
+    #[serde(default)]
+    pub are_disks_behind: bool,
+    /// Whether the [emulation](crate::measure::emulation) was so late that it may show.
+    #[serde(default)]
+    pub is_emulation_late: bool,
     /// Whether Ctrl-C ended the run early.
     pub stopped: bool,
     /// The reasons to doubt the figures. Each is a sentence that is the same in all runs.
@@ -274,6 +286,12 @@ impl Report {
             lines.extend(usage.disk_writes.zip(usage.disk_bytes).map(|(writes, bytes)| {
                 format!("disk: {:.0} writes/s, {:.1} MB/s", writes / seconds, bytes / seconds / 1e6)
             }));
+        }
+        if let Some(bytes) = self.write_amplification {
+            lines.push(format!("disk bytes for each byte of records: {bytes:.2}"));
+        }
+        if let Some(rate) = self.sustained_rate.filter(|it| *it < work.messages_per_second) {
+            lines.push(format!("sustained rate: {} msg/s", grouped(rate as u64)));
         }
         let troubles = [
             ("batches sent again", counts.retries),

@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::machine::on_cpus;
 use crate::measure::arrivals::Arrivals;
 use crate::measure::collector::{Closed, Collector};
+use crate::measure::emulation;
 use crate::measure::hdr_log::HdrLog;
 use crate::measure::settings::Settings;
 use crate::measure::usage::Probe;
@@ -44,8 +45,19 @@ pub fn run(options: &Options) -> Result<Report, Error> {
     match &options.cpus {
         // The collector and the watchers must also keep off the broker's CPUs.
         Some(cpus) => on_cpus(&cpus.0, || with_topics(options)),
-        None => with_topics(options),
+        None => {
+            let workers = options.workers.or_else(|| Some(options.default_workers()));
+            with_topics(&Options { workers, ..options.clone() })
+        }
     }
+}
+
+/// The shards of all brokers together, or 0 if they are unknown.
+pub fn count_shards(options: &Options) -> usize {
+    let cluster = Cluster::new(options);
+    // The run itself reports a broker that does not answer.
+    let _ = cluster.connect_to_any().and_then(|mut control| cluster.ask(&mut control, &[]));
+    Probe::find(&cluster, &cluster.directories(), options.metrics_port).shards()
 }
 
 fn new_id() -> u64 {
@@ -109,7 +121,16 @@ fn prepare_and_measure(
     // This also waits until each leader of a new topic knows its role.
     let starts = offsets(if options.start() == Start::Latest { LATEST } else { EARLIEST })?;
     let directories = cluster.directories();
-    let mut plan = Plan { groups, starts, probe: Probe::find(&directories), ..Plan::default() };
+    let probe = Probe::find(cluster, &directories, options.metrics_port);
+    let mut plan = Plan { groups, starts, probe, ..Plan::default() };
+    let partitions = cluster.partitions();
+    let shards = plan.probe.shards();
+    if partitions < shards {
+        plan.warnings.push(format!(
+            "At most {partitions} of the brokers' {shards} shards led a partition. Give more \
+             --partitions."
+        ));
+    }
     if let Some(wanted) = options.topics.replication_factor
         && let Some(topic) = cluster.topics.iter().find(|it| it.replicas != wanted as usize)
     {
@@ -205,6 +226,7 @@ fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Repo
     };
     let log = options.hdr_log.as_deref().map(HdrLog::create).transpose()?;
     let mut collector = Collector::new(options, log);
+    let flushed = if options.sync_disks { plan.probe.flush() } else { None };
     let connected = Barrier::new(workers + 1);
     let work = |index: usize, sender: Sender<Closed>| {
         if let Some(cpus) = &options.cpus {
@@ -216,7 +238,7 @@ fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Repo
         connected.wait();
         worker.map(Worker::run)
     };
-    let (counts, usage) = std::thread::scope(|scope| {
+    let (counts, mut usage) = std::thread::scope(|scope| {
         let (sender, seconds) = channel();
         let senders = std::iter::repeat_n(sender, workers).enumerate();
         let threads: Vec<_> = senders.map(|it| scope.spawn(move || work(it.0, it.1))).collect();
@@ -233,11 +255,28 @@ fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Repo
     });
     let mut counts = counts?.into_iter().reduce(Counts::plus).expect("a run has a worker");
     counts.failure = cluster.view().failure.clone().or(counts.failure);
-    let mut report = Report::new(shared, &collector, counts, usage);
+    if plan.probe.has_foreign_metrics(&cluster.topics[0].name) {
+        usage.broker_cpu_seconds = None;
+    }
+    // A flush can take minutes, and says nothing about a run that did not come to its end.
+    let is_complete = counts.failure.is_none() && !shared.must_stop();
+    let disk_cost = match flushed {
+        Some(start) if is_complete => plan.probe.disk_cost(start),
+        _ => None,
+    };
+    let mut report = Report::new(shared, &collector, counts, usage, disk_cost);
+    if plan.probe.needs_metrics && usage.broker_cpu_seconds.is_none() {
+        report.warnings.push(format!(
+            "The brokers' CPU time and shards are unknown, because not all of them serve their \
+             metrics over plain HTTP on port {} (--metrics-port).",
+            options.metrics_port
+        ));
+    }
     report.warnings.extend(plan.warnings);
     if collector.log.is_some() && report.is_success() {
         read_back(options, cluster, &plan.probe, &mut report);
     }
+    emulation::complete(&mut report, &plan.probe);
     if let Some(Err(error)) = collector.log.map(|log| log.finish(&report)) {
         report.counts.failure.get_or_insert(error.to_string());
     }
@@ -251,6 +290,9 @@ fn read_back(options: &Options, cluster: &Cluster, probe: &Probe, report: &mut R
     let cpus = probe.cpus();
     if !cpus.is_empty() {
         report.settings.set("broker CPUs", cpus.len());
+    }
+    if let shards @ 1.. = probe.shards() {
+        report.settings.set("shards of all nodes", shards);
     }
     let mut warn = |text: &str| report.warnings.push(text.into());
     if options.cpus.iter().flat_map(|own| &own.0).any(|cpu| cpus.contains(cpu)) {
@@ -285,7 +327,8 @@ fn open_worker<'a>(
         let partitions = sets[number / producing.producers].clone();
         clients.push(Box::new(Producer::open(cx, clients.len(), number, producers, partitions)?));
     }
-    for number in (index..plan.groups.len() * consuming.consumers).step_by(workers) {
+    // The consumers begin at the last worker, which has the fewest producers.
+    for number in (workers - 1 - index..plan.groups.len() * consuming.consumers).step_by(workers) {
         crate::interrupt::check()?;
         let group = number / consuming.consumers;
         let member = number % consuming.consumers;

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use mio::{Events, Poll, Registry, Token, Waker};
 use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::cluster::Cluster;
 use crate::consume::reader::Checks;
@@ -78,10 +79,16 @@ pub struct Shared<'a> {
     pub workers_running: AtomicUsize,
     /// How many messages the consumers have read.
     pub messages_read: AtomicU64,
+    /// Whether a worker has failed, or the run can no longer meet its latency goal.
     pub has_failed: AtomicBool,
 }
 
 impl Shared<'_> {
+    /// Whether the run has to end early.
+    pub fn must_stop(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed) || crate::interrupt::was_asked()
+    }
+
     /// When the run has started, also as the time since the Unix epoch. The first call starts it.
     pub fn start(&self) -> (Instant, Duration) {
         let (instant, wall) = self.start.get_or_init(|| (Instant::now(), SystemTime::now()));
@@ -162,6 +169,8 @@ pub struct Worker<'a> {
     number: i64,
     collector: Sender<Closed>,
     give_up_at: Nanos,
+    /// The CPU time that the warm-up and the preparation have taken, and later that of spinning.
+    uncounted_cpu: Nanos,
 }
 
 impl<'a> Worker<'a> {
@@ -212,6 +221,7 @@ impl<'a> Worker<'a> {
             number,
             collector,
             give_up_at: NEVER,
+            uncounted_cpu: 0,
         })
     }
 
@@ -221,10 +231,13 @@ impl<'a> Worker<'a> {
         let (start, unix) = shared.start();
         self.cx.start = start;
         self.cx.unix_start = unix.as_nanos() as u64;
+        self.uncounted_cpu = thread_cpu_time();
         if let Err(error) = self.drive() {
             shared.has_failed.store(true, Ordering::Relaxed);
             self.cx.counts.failure = Some(error.to_string());
         }
+        let worked = thread_cpu_time().saturating_sub(self.uncounted_cpu);
+        self.cx.counts.busiest_worker_seconds = worked as f64 / SECOND as f64;
         let Worker { mut cx, mut clients, index: worker, number, .. } = self;
         for client in &mut clients {
             client.finish(&mut cx);
@@ -271,9 +284,9 @@ impl<'a> Worker<'a> {
             }
             if wait == 0 && events.is_empty() && next > self.cx.now {
                 std::thread::yield_now();
-                let since = self.cx.now.max(self.cx.begin_at);
+                let since = self.cx.now;
                 self.cx.read_clock();
-                self.cx.counts.spun += self.cx.now.saturating_sub(since);
+                self.uncounted_cpu += self.cx.now - since;
             }
             events.iter().try_for_each(|event| self.handle(event.token(), event.into()))?;
         }
@@ -333,6 +346,9 @@ impl<'a> Worker<'a> {
             let closed = Closed { worker, number: self.number, second, is_last: false };
             self.collector.send(closed).expect("the collector outlives the workers");
             self.number += 1;
+            if self.number == 0 {
+                self.uncounted_cpu = thread_cpu_time();
+            }
         }
     }
 
@@ -345,9 +361,9 @@ impl<'a> Worker<'a> {
             cx.changes = changes;
             cx.leaders.clone_from(&view.leaders);
         }
-        let has_failed = view.failure.is_some() || cx.shared.has_failed.load(Ordering::Relaxed);
+        let must_stop = view.failure.is_some() || cx.shared.must_stop();
         drop(view);
-        if self.give_up_at == NEVER && (has_failed || crate::interrupt::was_asked()) {
+        if self.give_up_at == NEVER && must_stop {
             self.give_up_at = cx.now + STOP_TIMEOUT;
             cx.stop_at = cx.stop_at.min(cx.now);
             cx.drain = cx.drain.min(SECOND / 2);
@@ -355,6 +371,11 @@ impl<'a> Worker<'a> {
         }
         if has_news { self.step_all() } else { Ok(()) }
     }
+}
+
+fn thread_cpu_time() -> Nanos {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    time.tv_sec as Nanos * SECOND + time.tv_nsec as Nanos
 }
 
 /// Waits for at most `wait`. mio rounds a timeout up to whole milliseconds, which would make a

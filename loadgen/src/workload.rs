@@ -41,6 +41,9 @@ const ONLY_ON_THE_COMMAND_LINE: [&str; 8] = [
     "json",
 ];
 
+/// A built-in workload has at least this many partitions and clients for each shard of the brokers.
+const LOAD_PER_SHARD: usize = 2;
+
 /// The options of the two ways to batch. The way of the command line replaces that of a file.
 const LINGERING: [&str; 2] = ["linger-ms", "batch-bytes"];
 const FIXED: [&str; 2] = ["batch-messages", "partitions-per-request"];
@@ -67,6 +70,27 @@ fn is_of(names: [&str; 2], word: &str) -> bool {
 /// # Errors
 /// [`Error::Usage`] says what is wrong with an option or with the file.
 pub fn resolve(defaults: &[&str], words: &[String]) -> Result<Options, Error> {
+    resolve_for(0, defaults, words)
+}
+
+/// Whether a workload with this name is built in, and so grows with the brokers.
+pub fn is_built_in(name: &str) -> bool {
+    BUILT_IN.iter().any(|workload| workload.0 == name)
+}
+
+/// The options that make a workload large enough for so many `shards`.
+fn enlarge(Options { topics, producing, consuming, .. }: &Options, shards: usize) -> [String; 2] {
+    let least = LOAD_PER_SHARD * shards;
+    let partitions = topics.partitions.max(least.div_ceil(topics.count.max(1)));
+    let clients = match producing.producers {
+        0 => format!("--consumers={}", consuming.consumers.max(least)),
+        producers => format!("--producers={}", producers.max(least)),
+    };
+    [format!("--partitions={partitions}"), clients]
+}
+
+/// Like [`resolve`], for brokers that have so many `shards` together.
+pub fn resolve_for(shards: usize, defaults: &[&str], words: &[String]) -> Result<Options, Error> {
     let parse = |file: &[String]| {
         let given = file.iter().chain(words).map(String::as_str);
         let all = ["ringlog-loadgen"].iter().chain(defaults).copied().chain(given);
@@ -88,6 +112,9 @@ pub fn resolve(defaults: &[&str], words: &[String]) -> Result<Options, Error> {
             }
             if words.iter().any(|it| is_of(LINGERING, it)) {
                 all.retain(|it| !is_of(FIXED, it));
+            }
+            if is_built_in(&name) {
+                all.extend(enlarge(&parse(&all)?, shards));
             }
             Ok(parse(&all)?)
         };

@@ -13,15 +13,14 @@ use ringlog_wire::ErrorCode;
 use serde_json::Value;
 
 use super::tls::Tls;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, RESOURCE_BROKER};
 use crate::error::Error;
 use crate::machine::on_cpus;
+use crate::measure::disk::Disk;
 use crate::measure::settings::Settings;
 use crate::net::control::{Control, retry};
 use crate::options::Options;
 
-/// Kafka's number for a broker in DescribeConfigs.
-const RESOURCE_BROKER: i8 = 4;
 /// The fields of a node's log line "serving" that say how it runs. Older builds lack some.
 const SERVING_FIELDS: [&str; 4] = ["shards", "io_backend", "memory", "journal_size"];
 
@@ -34,6 +33,8 @@ pub struct NodesPlan {
     pub given: Vec<(String, String)>,
     /// The CPUs of each node, one for each of its shards.
     pub cpus: Vec<Vec<usize>>,
+    /// A directory on each disk, below which the nodes keep their data.
+    pub dirs: Vec<PathBuf>,
     /// Whether a shard gets 512 MiB by default. Otherwise each node takes a quarter of the machine.
     pub is_memory_limited: bool,
 }
@@ -59,14 +60,14 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Starts the nodes with their data below `parents`, and waits until each knows all others.
-    pub fn start(plan: &NodesPlan, parents: &[PathBuf], options: &Options) -> Result<Nodes, Error> {
+    /// Starts the nodes, and waits until each knows all others.
+    pub fn start(plan: &NodesPlan, options: &Options) -> Result<Nodes, Error> {
         let count = plan.cpus.len();
         let addresses = free_addresses(2 * count)?;
         let (clients, controllers) = addresses.split_at(count);
         let mut nodes = Nodes::default();
         nodes.bootstrap = clients.join(",");
-        for parent in parents {
+        for parent in &plan.dirs {
             let folder = parent.join(format!("ringlog-compare-data-{}", std::process::id()));
             fs::create_dir(&folder)
                 .map_err(|it| Error::io(format!("create {}", folder.display()), it))?;
@@ -120,6 +121,8 @@ impl Nodes {
             plan.given.iter().filter(|(key, _)| !key.contains('.') && key != "durability");
         let mut settings = Settings(options.cloned().collect());
         settings.set("version", &plan.version);
+        let disks = plan.dirs.iter().filter_map(|dir| Disk::of(dir)).map(|disk| disk.name());
+        settings.set("disks", disks.collect::<Vec<_>>().join(" + "));
         let serving = self.log_lines(1).into_iter().find(|line| line["message"] == "serving");
         let serving = serving.ok_or_else(incomplete)?;
         for field in SERVING_FIELDS {

@@ -10,6 +10,7 @@ use ringlog_shard::placement::Cpus;
 use super::nodes::{Nodes, NodesPlan, flag};
 use super::{Arguments, trial};
 use crate::error::Error;
+use crate::machine::{is_local, load_cores};
 use crate::options::{CpuList, Options};
 use crate::workload;
 
@@ -23,8 +24,8 @@ const RESERVED: [(&[&str], &str); 7] = [
     (&["log", "log-format"], "the comparison reads the nodes' logs"),
     (&["topic", "append"], "each run creates and deletes its own topics"),
     (&["bootstrap-server"], "use broker=HOST:PORT"),
-    (&["cpus"], "use --broker-cpus or --load-cpus"),
-    (&["data-dir", "log.dir", "log.dirs"], "use --data-dir"),
+    (&["cpus", "workers"], "use --broker-cpus or --load-cpus"),
+    (&["log.dir", "log.dirs"], "use data-dir"),
     (
         &["hdr-log", "json", "listen", "http-listen", "node-id", "voters", "join"],
         "it is chosen for you",
@@ -53,17 +54,19 @@ pub struct Configuration {
     /// The workload, and the options that override it.
     load: Vec<String>,
     load_cpus: Vec<usize>,
+    /// The shards for which a built-in workload is sized.
+    shards: usize,
 }
 
 impl Configuration {
     /// The options of a run. Without a `rate`, the workload decides.
     pub fn options(&self, rate: Option<&str>) -> Result<Options, Error> {
-        let options = resolve(&self.defaults, &self.load, rate)?;
+        let options = resolve(self.shards, &self.defaults, &self.load, rate)?;
         Ok(Options { cpus: Some(CpuList(self.load_cpus.clone())), ..options })
     }
 
     /// Starts the nodes unless the broker runs already, and aims `options` at the broker.
-    pub fn start(&self, dirs: &[PathBuf], options: &mut Options) -> Result<Option<Nodes>, Error> {
+    pub fn start(&self, options: &mut Options) -> Result<Option<Nodes>, Error> {
         match &self.broker {
             Broker::Running(address) => {
                 options.bootstrap_server.clone_from(address);
@@ -71,7 +74,7 @@ impl Configuration {
                 Ok(None)
             }
             Broker::Started(plan) => {
-                let nodes = Nodes::start(plan, dirs, options)?;
+                let nodes = Nodes::start(plan, options)?;
                 *options = nodes.aim(options);
                 Ok(Some(nodes))
             }
@@ -95,10 +98,15 @@ impl Configuration {
     }
 }
 
-fn resolve(defaults: &[&str], load: &[String], rate: Option<&str>) -> Result<Options, Error> {
+fn resolve(
+    shards: usize,
+    defaults: &[&str],
+    load: &[String],
+    rate: Option<&str>,
+) -> Result<Options, Error> {
     let mut words = load.to_vec();
     words.extend(rate.map(|rate| format!("--rate={rate}")));
-    workload::resolve(defaults, &words)
+    workload::resolve_for(shards, defaults, &words)
 }
 
 /// The rates that are known in advance. Each gets its own part of the table.
@@ -181,7 +189,9 @@ fn equalize(all: &mut [Configuration]) {
     let mut varied = all.iter().flat_map(|it| &it.varied);
     let varies_compression = varied
         .any(|(key, value)| key.starts_with("compression") || value.starts_with("compression"));
+    let shards = all.iter().map(|it| it.shards).max().unwrap_or(0);
     for configuration in all {
+        configuration.shards = shards;
         configuration.defaults.extend(varies_compression.then_some("--payload=json"));
         configuration.load.extend(is_load_cpu_shared.then(|| "--spin-micros=0".into()));
         if let Broker::Started(plan) = &mut configuration.broker {
@@ -217,7 +227,7 @@ fn configuration(
             return Err(Error::Usage(format!("{key} cannot be given in a comparison: {advice}")));
         }
         match key {
-            "broker" | "nodes" | "rate" => {}
+            "broker" | "nodes" | "data-dir" | "rate" => {}
             // Both programs have this option. The broker's is the one worth comparing.
             "spin-micros" => given.push((key.to_owned(), value.to_owned())),
             _ if workload::option_named(key).is_some() => load.push(format!("--{key}={value}")),
@@ -227,12 +237,14 @@ fn configuration(
     let mut flags: Vec<_> = given.iter().map(|(key, value)| flag(key, value)).collect();
     let mut warnings = Vec::new();
     let target = value_of(&pairs, "broker").map_or("ringlog", without_name);
+    let options = resolve(0, &[], &load, rates(arguments)[0])?;
     let broker = if is_address(target) {
-        flags.extend(value_of(&pairs, "nodes").map(|nodes| flag("nodes", nodes)));
+        for key in ["nodes", "data-dir"] {
+            flags.extend(value_of(&pairs, key).map(|value| flag(key, value)));
+        }
         warnings = check_running(arguments, &flags)?;
         Broker::Running(target.into())
     } else {
-        let options = resolve(&[], &load, rates(arguments)[0])?;
         let has_file = value_of(&pairs, "command-config").is_some();
         if has_file && options.tls.is_some() && !varied_brokers(arguments).any(is_address) {
             let text = "command-config has no effect: tls decides how started nodes are reached";
@@ -243,10 +255,17 @@ fn configuration(
         let version = version_of(&program, &flags)?;
         let cpus = place_nodes(arguments, &pairs, nodes)?;
         let is_tmpfs = |dir| rustix::fs::statfs(dir).is_ok_and(|it| it.f_type == TMPFS_MAGIC);
-        if arguments.data_dir.iter().any(is_tmpfs) {
+        let dirs = data_dirs(arguments, &pairs)?;
+        if dirs.iter().any(is_tmpfs) {
             warnings.push("--data-dir is in memory, where a flush costs nothing.".into());
         }
-        Broker::Started(NodesPlan { program, version, given, cpus, is_memory_limited: false })
+        Broker::Started(NodesPlan { program, version, given, cpus, dirs, is_memory_limited: false })
+    };
+    let shards = match &broker {
+        Broker::Running(address) => {
+            crate::run::count_shards(&Options { bootstrap_server: address.clone(), ..options })
+        }
+        Broker::Started(plan) => plan.cpus.iter().map(Vec::len).sum(),
     };
     let varied = varied.iter().filter(|(key, _)| *key != "broker");
     Ok(Configuration {
@@ -255,10 +274,23 @@ fn configuration(
         broker,
         varied: varied.map(|&(key, value)| (key.into(), value.into())).collect(),
         warnings,
-        defaults: vec!["--json", "--warmup=2"],
+        defaults: vec!["--json", "--warmup=2", "--sync-disks"],
         load,
         load_cpus: divide_cpus(arguments).0,
+        shards,
     })
+}
+
+/// The directories below which a configuration's nodes keep their data. In a varied value, `+`
+/// joins several.
+fn data_dirs(arguments: &Arguments, pairs: &[(&str, &str)]) -> Result<Vec<PathBuf>, Error> {
+    match value_of(pairs, "data-dir") {
+        Some(_) if arguments.data_dir != [Path::new(".")] => {
+            Err(Error::Usage("data-dir is given twice".into()))
+        }
+        Some(dirs) => Ok(dirs.split([',', '+']).map(PathBuf::from).collect()),
+        None => Ok(arguments.data_dir.clone()),
+    }
 }
 
 /// What the page calls a value of `broker`.
@@ -343,6 +375,13 @@ fn count_nodes(
     }
 }
 
+/// Whether any broker of the comparison runs on this machine.
+fn has_local_brokers(arguments: &Arguments) -> bool {
+    let mut keys = arguments.vary.iter().chain(&arguments.with);
+    let brokers = keys.find(|(key, _)| key == "broker").map_or("ringlog", |(_, values)| values);
+    brokers.split(',').map(without_name).any(|target| !is_address(target) || is_local(target))
+}
+
 /// The CPUs of the load and those of the brokers. By default, each is a physical core.
 pub fn divide_cpus(arguments: &Arguments) -> (Vec<usize>, Vec<usize>) {
     let all = Cpus::allowed().cores;
@@ -352,7 +391,8 @@ pub fn divide_cpus(arguments: &Arguments) -> (Vec<usize>, Vec<usize>) {
     };
     let brokers = arguments.broker_cpus.clone().map(|cpus| cpus.0);
     let free = except(brokers.as_deref().unwrap_or_default());
-    let default = || free.iter().rev().take(all.len().div_ceil(4)).copied().collect();
+    let count = load_cores(all.len(), has_local_brokers(arguments));
+    let default = || free.iter().rev().take(count).copied().collect();
     let load = arguments.load_cpus.clone().map_or_else(default, |cpus| cpus.0);
     let brokers = brokers.unwrap_or_else(|| except(&load));
     (load, brokers)

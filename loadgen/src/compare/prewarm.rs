@@ -16,7 +16,12 @@ const EXTENSION_MAX: usize = 5;
 pub fn until_level(options: &Options, seconds: f64) -> Result<bool, Error> {
     // Each run deletes its topics, so a long warm-up needs no more disk space than a short one.
     let runs = RUNS_MIN.max((seconds / DURATION_DEFAULT).ceil() as usize);
-    let options = Options { duration: Some(seconds / runs as f64), warmup: 0.0, ..options.clone() };
+    let options = Options {
+        duration: Some(seconds / runs as f64),
+        warmup: 0.0,
+        sync_disks: false,
+        ..options.clone()
+    };
     let mut speeds = Vec::new();
     while speeds.len() < EXTENSION_MAX * runs {
         let report = crate::run::run(&options)?;

@@ -17,10 +17,6 @@ use crate::report::grouped;
 const LIMIT_SHARE: f64 = 0.8;
 /// The characters of the longest bar.
 const BAR_WIDTH: f64 = 30.0;
-/// The workloads have enough connections for up to this many shards.
-const SHARDS_OF_WORKLOADS: usize = 2;
-/// With more shards, this many producers run for each.
-const PRODUCERS_PER_SHARD: usize = 4;
 
 /// The options of a self-test.
 #[derive(Debug, clap::Args)]
@@ -43,13 +39,6 @@ pub struct Arguments {
     /// A new folder for the results [default: ringlog-compare-1, -2 and so on]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
-}
-
-/// What the runs had at their disposal.
-struct Capacity {
-    /// In bytes per second.
-    disks: f64,
-    load_cpus: usize,
 }
 
 /// 1, 2, 4 and so on, and at last `max`.
@@ -76,15 +65,10 @@ pub fn run(own: Arguments) -> Result<Summary, Error> {
         data_dir,
         ..Default::default()
     };
-    let (load_cpus, broker_cpus) = plan::divide_cpus(&arguments);
+    let (_, broker_cpus) = plan::divide_cpus(&arguments);
     let shards = doublings(broker_cpus.len());
     let counts: Vec<_> = shards.iter().map(usize::to_string).collect();
     arguments.vary.push(("shards".into(), counts.join(",")));
-    let has_producers = arguments.with.iter().any(|(key, _)| plan::canonical(key) == "producers");
-    if broker_cpus.len() > SHARDS_OF_WORKLOADS && !has_producers {
-        let producers = PRODUCERS_PER_SHARD * broker_cpus.len();
-        arguments.with.push(("producers".into(), producers.to_string()));
-    }
     let configurations = &plan::configurations(&arguments)?;
     let folder = create_folder(output.as_deref())?;
 
@@ -93,8 +77,7 @@ pub fn run(own: Arguments) -> Result<Summary, Error> {
     let results = Results::default();
     let mut session = Session { arguments: &arguments, configurations, folder, results };
     let summary = session.finish()?;
-    let capacity = Capacity { disks, load_cpus: load_cpus.len() };
-    text.extend(session.results.cases.iter().map(|case| curve(case, &shards, &capacity)));
+    text.extend(session.results.cases.iter().map(|case| curve(case, &shards, disks)));
     let path = session.folder.join("scaling.md");
     let written = std::fs::write(&path, format!("# Self-test\n\n{text}"));
     written.map_err(|error| Error::io(format!("write {}", path.display()), error))?;
@@ -132,16 +115,16 @@ fn measure_hardware(
     Ok((format!("{table}\n"), disks))
 }
 
-/// Which shares of the shards' cores, of the disks and of the load's cores a run has used.
-fn shares(round: &Round, shards: usize, capacity: &Capacity) -> [Option<f64>; 3] {
+/// Which shares of the shards' cores, of the disks and of its busiest worker a run has used. The
+/// `disks` can write so many bytes per second.
+fn shares(round: &Round, shards: usize, disks: f64) -> [Option<f64>; 3] {
     let written = round.per_second(|report| report.usage.disk_bytes);
     // Some file systems have no device whose writes could be counted.
     let written = written.unwrap_or_else(|| 1e6 * round.sum(|it| it.work.megabytes_per_second));
-    let load = round.per_second(|report| Some(report.usage.own_cpu_seconds));
     [
         round.per_second(|report| report.usage.broker_cpu_seconds).map(|it| it / shards as f64),
-        Some(written / capacity.disks),
-        load.map(|it| it / capacity.load_cpus as f64),
+        Some(written / disks),
+        round.per_second(|report| Some(report.counts.busiest_worker_seconds)),
     ]
 }
 
@@ -156,7 +139,7 @@ fn limit(shares: [Option<f64>; 3]) -> String {
 }
 
 /// One workload's rate for each number of shards, as a table with bars.
-fn curve(case: &Case, shards: &[usize], capacity: &Capacity) -> String {
+fn curve(case: &Case, shards: &[usize], disks: f64) -> String {
     let title = format!("{}: shards", case.workload);
     let mut table = table(&[&title, "msg/s", "", "cores", "disks", "load", "limited by"]);
     let best = case.rows.iter().flat_map(|row| &row.rounds).map(Round::rate).fold(1.0, f64::max);
@@ -166,7 +149,7 @@ fn curve(case: &Case, shards: &[usize], capacity: &Capacity) -> String {
             continue;
         };
         let bar = "#".repeat((BAR_WIDTH * round.rate() / best).round() as usize);
-        let used = shares(round, *count, capacity);
+        let used = shares(round, *count, disks);
         let percents = used.map(|it| it.map_or("?".into(), |it| format!("{:.0} %", it * 100.0)));
         let start = [count.to_string(), grouped(round.rate() as u64), bar];
         table.add_row(start.into_iter().chain(percents).chain([limit(used)]));

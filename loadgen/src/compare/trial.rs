@@ -9,6 +9,7 @@ use crate::cluster::topics::Temporary;
 use crate::error::Error;
 use crate::measure::settings::Settings;
 use crate::options::Options;
+use crate::produce::batches::Batches;
 
 /// Checks that all configurations can start, and that they differ in each workload at each rate.
 pub fn check(arguments: &Arguments, all: &[Configuration]) -> Result<(), Error> {
@@ -48,7 +49,9 @@ fn try_out(
     runs: &[Options],
 ) -> Result<Vec<Settings>, Error> {
     let mut first = runs[0].clone();
-    let nodes = configuration.start(&arguments.data_dir, &mut first)?;
+    // This checks the payload.
+    Batches::new(&first, 1)?;
+    let nodes = configuration.start(&mut first)?;
     let mut all = Vec::new();
     for run in runs {
         let run = Options {

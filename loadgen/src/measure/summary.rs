@@ -1,7 +1,7 @@
 //! Sums up a run in its report, with the reasons to doubt its figures.
 
 use super::collector::Collector;
-use super::meter::SECOND;
+use super::disk::DiskCost;
 use super::settings::Settings;
 use super::usage::Usage;
 use crate::machine::{self, Host};
@@ -13,7 +13,9 @@ use crate::worker::Shared;
 const OVERDUE_MAX: f64 = 0.05;
 /// Consumers count as behind if they lack this fraction of the messages when the producers end.
 const LAG_MAX: f64 = 0.03;
-/// The generator may be the limit from this fraction of its CPUs' time on.
+/// Disks count as behind if they need this many seconds more than the run. Any flush takes a while.
+const DISK_LAG_SECONDS_MAX: f64 = 1.0;
+/// The generator may be the limit if one of its workers is busy for this fraction of the time.
 const OWN_CPU_MAX: f64 = 0.9;
 /// At a fixed rate, the generator's own delay matters from this fraction of the p99 on.
 const OWN_DELAY_MAX: f64 = 0.25;
@@ -28,6 +30,7 @@ impl Report {
         seen: &Collector<'_>,
         counts: Counts,
         usage: Usage,
+        disk_cost: Option<DiskCost>,
     ) -> Report {
         let options = shared.options;
         let Collector { measured, warm_up, .. } = seen;
@@ -48,8 +51,10 @@ impl Report {
         let is_late = overdue - lingering > OVERDUE_MAX * messages_total as f64;
         let has_caught_up = options.consuming.backlog > 0 && counts.caught_up_after <= elapsed;
         let is_rate_missed = rate > 0 && (is_late || counts.unsent > 0);
-        let worked = usage.own_cpu_seconds - counts.spun as f64 / SECOND as f64;
-        let is_busy = seconds > 1.0 && worked > OWN_CPU_MAX * seconds * options.workers() as f64;
+        let is_busy = seconds > 1.0 && counts.busiest_worker_seconds > OWN_CPU_MAX * seconds;
+        let record_bytes = (measured.produce.bytes + warm_up.produce.bytes) as f64;
+        let amplification = disk_cost.map(|cost| cost.written_bytes / record_bytes);
+        let disk_seconds = disk_cost.map_or(0.0, |cost| cost.seconds);
         let mut report = Report {
             workload: workload_name(options),
             setup: setup(shared),
@@ -71,6 +76,10 @@ impl Report {
             is_rate_missed,
             is_generator_saturated: is_busy && (rate == 0 || is_rate_missed),
             are_consumers_behind: false,
+            are_disks_behind: disk_seconds > elapsed + DISK_LAG_SECONDS_MAX,
+            is_emulation_late: false,
+            write_amplification: amplification.filter(|it| it.is_finite()),
+            sustained_rate: None,
             counts,
             usage,
             stopped: crate::interrupt::was_asked(),
@@ -80,6 +89,7 @@ impl Report {
         };
         report.are_consumers_behind =
             report.has_slow_consumers(f64::from(options.consuming.max_wait_ms) / 1e3);
+        report.sustained_rate = Some(report.slowest_rate(options.consuming.groups, disk_seconds));
         report.warnings = report.doubts(options);
         let expected = options.messages.filter(|_| !options.has_producers()).unwrap_or(0);
         let unchecked = report.counts.unread + expected.saturating_sub(messages_total);
@@ -88,6 +98,20 @@ impl Report {
             report.counts.failure.get_or_insert(failure);
         }
         report
+    }
+
+    /// The lowest rate among the producers, the `groups`, and disks that needed `disk_seconds`.
+    fn slowest_rate(&self, groups: usize, disk_seconds: f64) -> f64 {
+        let mut rate = self.work.messages_per_second;
+        if self.are_consumers_behind
+            && let Some(fetch) = &self.fetch
+        {
+            rate = rate.min(fetch.messages_per_second / groups as f64);
+        }
+        if self.are_disks_behind {
+            rate = rate.min(self.messages_total as f64 / disk_seconds);
+        }
+        rate
     }
 
     /// Whether the consumers were slower than the producers. A broker may hold each fetch back for
@@ -119,7 +143,7 @@ impl Report {
             ),
             (
                 self.is_generator_saturated,
-                "The generator used over 90 % of its CPU time, so it may have been the limit.",
+                "A worker of the generator was over 90 % busy, so it may have been the limit.",
             ),
             (
                 self.is_generator_late(),
@@ -142,6 +166,7 @@ impl Report {
                 "With acks=0, a message counts as acknowledged once it is in the socket's buffer.",
             ),
             (self.are_consumers_behind, "The consumers did not keep up with the producers."),
+            (self.are_disks_behind, "Unwritten data piled up, so this rate could not last."),
             (
                 counts.retries > 0 || !counts.errors.is_empty(),
                 "Some requests failed and were sent again.",
@@ -167,6 +192,7 @@ fn setup(Shared { options, cluster, .. }: &Shared<'_>) -> String {
         (sets * options.producing.producers, "producer"),
         (sets * options.consuming.groups, "group"),
         (sets * options.consuming.groups * options.consuming.consumers, "consumer"),
+        (options.workers(), "worker"),
     ];
     let parts = counts
         .into_iter()

@@ -1,28 +1,30 @@
 //! What the generator, the brokers on this machine and all other programs use, from `/proc`.
 //!
 //! A broker's process is the one that holds the file `.lock` in the log directory that the broker
-//! has named. That is true of Ringlog and of Apache Kafka.
+//! has named. That is true of Ringlog and of Apache Kafka. Other Ringlog nodes are asked for their
+//! [metrics](super::metrics).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::{ToSocketAddrs, UdpSocket};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{major, minor};
 use rustix::process::Pid;
 use rustix::thread::{CpuSet, sched_getaffinity};
 use serde::{Deserialize, Serialize};
 
+use super::disk::{Disk, DiskCost, DiskCounters};
+use super::metrics::MetricsEndpoints;
+use crate::cluster::Cluster;
 use crate::cluster::watch::Directory;
+use crate::machine::is_local;
 
 /// Counters of the kernel, or their growth during the measurement.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 pub struct Usage {
     /// The generator's CPU time.
     pub own_cpu_seconds: f64,
-    /// The CPU time of all brokers, if they run on this machine. It lacks what the kernel's own
-    /// threads do for them, such as writing back the page cache.
+    /// The CPU time of all brokers, if they run on this machine or tell it. It lacks what the
+    /// kernel's own threads do for them, such as writing back the page cache.
     pub broker_cpu_seconds: Option<f64>,
     /// The CPU time of other programs outside the kernel, and what a hypervisor has taken away.
     pub other_cpu_seconds: f64,
@@ -35,7 +37,10 @@ pub struct Usage {
 impl Usage {
     /// The growth since an earlier reading.
     pub(crate) fn since(self, before: Usage) -> Usage {
-        let minus = |after: Option<f64>, before: Option<f64>| Some(after? - before?);
+        // A counter that has fallen belongs to a broker that was restarted.
+        let minus = |after: Option<f64>, before: Option<f64>| {
+            Some(after? - before?).filter(|it| *it >= 0.0)
+        };
         Usage {
             own_cpu_seconds: self.own_cpu_seconds - before.own_cpu_seconds,
             broker_cpu_seconds: minus(self.broker_cpu_seconds, before.broker_cpu_seconds),
@@ -46,35 +51,84 @@ impl Usage {
     }
 }
 
-/// The brokers' folders in `/proc`, and their devices' files in `/sys`. Both are empty unless all
+/// The brokers' folders in `/proc`, and their disks by device number. Both are empty unless all
 /// brokers were found on this machine.
 #[derive(Default)]
 pub(crate) struct Probe {
     processes: BTreeSet<PathBuf>,
-    devices: BTreeSet<PathBuf>,
+    devices: BTreeMap<u64, Disk>,
+    /// Whether the brokers are Ringlog nodes whose processes were not found.
+    pub needs_metrics: bool,
+    metrics: Option<MetricsEndpoints>,
 }
 
 impl Probe {
-    /// Looks for the owners of these directories.
-    pub fn find(directories: &[Directory]) -> Probe {
+    /// Looks for the owners of the cluster's `directories`, and otherwise for their metrics.
+    pub fn find(cluster: &Cluster, directories: &[Directory], metrics_port: u16) -> Probe {
+        if let Some(probe) = Probe::local(directories).filter(|it| !it.processes.is_empty()) {
+            return probe;
+        } else if !cluster.is_ringlog() {
+            return Probe::default();
+        }
+        let addresses = cluster.view().addresses.clone();
+        let metrics = MetricsEndpoints::find(&addresses, metrics_port);
+        Probe { needs_metrics: true, metrics, ..Probe::default() }
+    }
+
+    fn local(directories: &[Directory]) -> Option<Probe> {
         let locate = |directory: &Directory| {
-            // Only an address of this machine can be bound.
-            UdpSocket::bind((directory.broker.to_socket_addrs().ok()?.next()?.ip(), 0)).ok()?;
+            if !is_local(&directory.broker) {
+                return None;
+            }
             let lock = Path::new(&directory.path).join(".lock").canonicalize().ok()?;
             let holds_lock = |process: &PathBuf| {
                 entries(&process.join("fd")).any(|fd| fs::read_link(fd).is_ok_and(|it| it == lock))
             };
-            let device = fs::metadata(&lock).ok()?.dev();
-            let device = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
-            Some((entries(Path::new("/proc")).find(holds_lock)?, PathBuf::from(device)))
+            let disk = Disk::of(lock.parent()?)?;
+            Some((entries(Path::new("/proc")).find(holds_lock)?, (disk.device, disk)))
         };
         let found: Option<(_, _)> = directories.iter().map(locate).collect();
-        found.map(|(processes, devices)| Probe { processes, devices }).unwrap_or_default()
+        found.map(|(processes, devices)| Probe { processes, devices, ..Probe::default() })
+    }
+
+    /// The shards of all brokers together. It is 0 if they are unknown, and for Apache Kafka.
+    pub fn shards(&self) -> usize {
+        let of_process = |process: &PathBuf| {
+            let threads = entries(&process.join("task"));
+            let names = threads.filter_map(|thread| fs::read_to_string(thread.join("comm")).ok());
+            let number = |name: String| name.strip_prefix("shard-")?.trim().parse::<u16>().ok();
+            names.filter_map(number).collect::<BTreeSet<_>>().len()
+        };
+        match &self.metrics {
+            Some(metrics) => metrics.shards,
+            None => self.processes.iter().map(of_process).sum(),
+        }
+    }
+
+    /// Whether the metrics turn out to be those of a cluster that does not have this topic.
+    pub fn has_foreign_metrics(&self, topic: &str) -> bool {
+        self.metrics.as_ref().is_some_and(|metrics| !metrics.knows_topic(topic))
     }
 
     /// Whether the brokers' directories are known to be on one device.
     pub fn has_one_device(&self) -> bool {
         self.devices.len() == 1
+    }
+
+    /// Whether a broker is known to keep data in the file system of `path`.
+    pub fn uses_disk_of(&self, path: &Path) -> bool {
+        Disk::of(path).is_some_and(|disk| self.devices.contains_key(&disk.device))
+    }
+
+    /// Flushes the brokers' file systems, and returns the counters for [`Probe::disk_cost`].
+    pub fn flush(&self) -> Option<Vec<DiskCounters>> {
+        self.devices.values().map(Disk::flush).collect()
+    }
+
+    /// Flushes the file systems again, and returns what the disks have done since the `start`.
+    pub fn disk_cost(&self, start: Vec<DiskCounters>) -> Option<DiskCost> {
+        let costs = self.devices.values().zip(start).map(|(disk, start)| disk.cost_since(start));
+        costs.reduce(|one, other| Some(one?.plus(other?)))?
     }
 
     /// The CPUs on which the brokers may run.
@@ -97,15 +151,11 @@ impl Probe {
         sets.flat_map(|set| (0..CpuSet::MAX_CPU).filter(move |cpu| set.is_set(*cpu)))
     }
 
-    /// Reads the counters. The positions of the fields are in proc(5), and in the kernel's
-    /// `Documentation/block/stat.rst`.
+    /// Reads the counters. The positions of the fields are in proc(5).
     pub fn read(&self) -> Usage {
         let tick = 1.0 / rustix::param::clock_ticks_per_second() as f64;
-        let total = |files: &mut dyn Iterator<Item = PathBuf>, fields: &[usize]| {
-            files.map(|file| sum(&file, fields)).reduce(|one, other| Some(one? + other?))?
-        };
-        let brokers = |fields| total(&mut self.processes.iter().map(|it| it.join("stat")), fields);
-        let disks = |field| total(&mut self.devices.iter().cloned(), &[field]);
+        let brokers = |fields| total(self.processes.iter().map(|it| sum(&it.join("stat"), fields)));
+        let disks: Vec<_> = self.devices.values().map(Disk::counters).collect();
         let own = |fields| sum(Path::new("/proc/self/stat"), fields).unwrap_or(0.0);
         let user = &[11][..];
         let user_and_system = &[11, 12][..];
@@ -113,12 +163,20 @@ impl Probe {
         let other = user_nice_and_stolen - own(user) - brokers(user).unwrap_or(0.0);
         Usage {
             own_cpu_seconds: own(user_and_system) * tick,
-            broker_cpu_seconds: brokers(user_and_system).map(|ticks| ticks * tick),
+            broker_cpu_seconds: match &self.metrics {
+                Some(metrics) => metrics.cpu_seconds(),
+                None => brokers(user_and_system).map(|ticks| ticks * tick),
+            },
             other_cpu_seconds: other * tick,
-            disk_writes: disks(4),
-            disk_bytes: disks(6).map(|sectors| sectors * 512.0),
+            disk_writes: total(disks.iter().map(|disk| disk.map(|it| it.writes))),
+            disk_bytes: total(disks.iter().map(|disk| disk.map(|it| it.written_bytes))),
         }
     }
+}
+
+/// The sum, if there are values and all of them are known.
+fn total(values: impl Iterator<Item = Option<f64>>) -> Option<f64> {
+    values.reduce(|one, other| Some(one? + other?))?
 }
 
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {

@@ -168,6 +168,12 @@ impl Batches {
             capacity = (room / mean_bytes(&full, compression)).min(most).max(1.0) as usize;
             full = set(capacity);
         }
+        let broker_compresses = options.topics.topic_config.iter().any(|(key, value)| {
+            key == "compression.type" && !matches!(value.as_str(), "producer" | "uncompressed")
+        });
+        if is_compressed || broker_compresses {
+            payload.check_variety(capacity)?;
+        }
         let record_bytes = mean_bytes(&full, compression);
         let smaller =
             (0..set_for(capacity)).map(|it| if is_fixed { Vec::new() } else { set(1 << it) });

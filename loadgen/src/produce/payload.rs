@@ -1,7 +1,7 @@
 //! The values of messages.
 
 use std::io::{Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
 
@@ -53,21 +53,40 @@ impl Payload {
                 random.fill(&mut value[..(bytes as f64 * fraction) as usize]);
                 value
             })),
-            Payload::Sample(ref path) => {
-                let mut text = Vec::new();
-                let name = path.display();
-                std::fs::File::open(path)
-                    .and_then(|file| file.take(SAMPLE_BYTES_MAX).read_to_end(&mut text))
-                    .map_err(|error| Error::Usage(format!("--payload {name}: {error}")))?;
-                let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-                let lines: Vec<Vec<u8>> = lines.map(<[u8]>::to_vec).collect();
-                if lines.is_empty() {
-                    return Err(Error::Usage(format!("--payload {name}: the file is empty")));
-                }
-                Box::new(lines.into_iter().cycle())
-            }
+            Payload::Sample(ref path) => Box::new(read_lines(path)?.into_iter().cycle()),
         })
     }
+
+    /// Checks that a batch of so many `messages` need not repeat the lines of a sample file.
+    ///
+    /// # Errors
+    /// [`Error::Usage`], because such a batch would compress far better than real traffic.
+    pub fn check_variety(&self, messages: usize) -> Result<(), Error> {
+        let Payload::Sample(path) = self else { return Ok(()) };
+        match read_lines(path)?.len() {
+            lines if lines >= messages => Ok(()),
+            lines => Err(Error::Usage(format!(
+                "--payload {}: a batch would repeat the file's {lines} lines, and so compress far \
+                 too well. Give a longer file, smaller batches, or --payload json",
+                path.display()
+            ))),
+        }
+    }
+}
+
+/// The lines of a sample file that are not empty. There is at least one.
+fn read_lines(path: &Path) -> Result<Vec<Vec<u8>>, Error> {
+    let mut text = Vec::new();
+    let name = path.display();
+    std::fs::File::open(path)
+        .and_then(|file| file.take(SAMPLE_BYTES_MAX).read_to_end(&mut text))
+        .map_err(|error| Error::Usage(format!("--payload {name}: {error}")))?;
+    let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+    let lines: Vec<Vec<u8>> = lines.map(<[u8]>::to_vec).collect();
+    if lines.is_empty() {
+        return Err(Error::Usage(format!("--payload {name}: the file is empty")));
+    }
+    Ok(lines)
 }
 
 /// An event with repeating field names, ids that do not repeat, and text. Below about 200 `bytes`
