@@ -3,18 +3,24 @@
 //! Invariants: all options are checked before the first run. The page is written again after each
 //! run, so a failure or Ctrl-C leaves what was measured until then. No setting of the host changes.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
+use self::figures::Verdict;
 use self::plan::{Broker, Configuration};
-use self::results::{Results, Round};
+use self::results::{Results, Round, SearchRow};
+use self::spread::ROUNDS_MIN;
 use crate::error::Error;
 use crate::interrupt;
 use crate::measure::hdr_log::{self, Logged};
-use crate::options::{CpuList, Options, parse_cpus, parse_pair, parse_seconds};
-use crate::report::{Report, grouped, time};
+use crate::options::{CpuList, Options, SearchOptions, parse_cpus, parse_pair, parse_seconds};
+use crate::report::{Report, Status, Summary, grouped, time};
+use crate::search::Search;
 
 mod caveats;
+mod figures;
 mod hardware;
+mod highest_rates;
 mod histograms;
 mod nodes;
 mod page;
@@ -48,14 +54,21 @@ pub struct Arguments {
     /// Run at these rates, such as 10k,50k. 0 is full load [default: the workload's]
     #[arg(long, value_delimiter = ',', value_name = "RATES")]
     rate: Vec<String>,
-    /// Run at full load, and then at these percentages of the slowest configuration's rate
+    #[command(flatten)]
+    search: SearchOptions,
+    /// Run at full load, and then at these percentages of the slowest configuration's highest rate
+    /// [default: 50 with --p99-goal]
     #[arg(long, value_delimiter = ',', value_name = "LIST", conflicts_with = "rate")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=100))]
     percent: Vec<u8>,
     /// How long each run measures, such as 10s or 5m [default: the workload's, or 40s]
     #[arg(long, value_name = "TIME")]
     duration: Option<String>,
-    /// How often each configuration runs. It takes 3 rounds to tell a difference from noise
+    /// Exit with code 4 if a configuration is worse than the first in any figure
+    #[arg(long)]
+    fail_if_worse: bool,
+    /// How often each configuration runs, and how often a rate has to meet --p99-goal. It takes
+    /// 3 rounds to tell a difference from noise
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     /// Load each running broker for at least this long before a workload's first round, and then
@@ -83,15 +96,19 @@ pub struct Arguments {
     #[arg(long, value_name = "LABEL=FILE", value_parser = parse_pair, num_args = 1..)]
     #[arg(conflicts_with_all = ["workloads", "vary", "with", "nodes", "rate", "percent"])]
     #[arg(conflicts_with_all = ["duration", "rounds", "prewarm", "broker_cpus", "load_cpus"])]
+    #[arg(conflicts_with = "p99_goal")]
     log: Vec<(String, String)>,
 }
 
-/// What a comparison has found.
-pub struct Summary {
-    /// The table, the warnings and the path of the page.
-    pub text: String,
-    /// Whether a run failed.
-    pub has_failed: bool,
+impl Arguments {
+    fn has_search(&self) -> bool {
+        self.search.p99_goal.is_some()
+    }
+
+    /// The value of `--percent`.
+    fn percentages(&self) -> &[u8] {
+        if self.percent.is_empty() && self.has_search() { &[50] } else { &self.percent }
+    }
 }
 
 /// Makes a comparison.
@@ -103,6 +120,13 @@ pub fn run(arguments: &Arguments) -> Result<Summary, Error> {
     if let Some((key, _)) = arguments.vary.iter().find(|(_, values)| !values.contains(',')) {
         return Err(Error::Usage(format!("--vary {key}: give two or more values, or use --with")));
     }
+    let has_two_sides = !arguments.log.is_empty()
+        || arguments.extend
+        || arguments.vary.iter().any(|(key, _)| key != "rate");
+    if arguments.fail_if_worse && (usize::from(arguments.rounds) < ROUNDS_MIN || !has_two_sides) {
+        let text = format!("--fail-if-worse needs --vary and at least {ROUNDS_MIN} rounds");
+        return Err(Error::Usage(text));
+    }
     let (mut results, configurations) = if arguments.log.is_empty() {
         (Results::default(), plan::configurations(arguments)?)
     } else {
@@ -111,6 +135,11 @@ pub fn run(arguments: &Arguments) -> Result<Summary, Error> {
     let folder = match &arguments.output {
         Some(folder) if arguments.extend => {
             results = Results::read(folder)?;
+            if let Some(goal_ms) = arguments.search.p99_goal
+                && results.searches.iter().any(|row| row.search.goal_ms != goal_ms)
+            {
+                return Err(Error::Usage("--extend: the page has another --p99-goal".into()));
+            }
             folder.clone()
         }
         chosen => create_folder(chosen.as_deref())?,
@@ -154,7 +183,13 @@ fn read_logs(files: &[(String, String)]) -> Result<Results, Error> {
     let mut results = Results::default();
     for (label, logs) in rounds {
         let rate = logs.iter().map(|log| log.report.rate).sum();
-        results.row(&logs[0].report.workload, rate, label).add(Round::merge(&logs));
+        let workloads: BTreeSet<&str> = logs.iter().map(|it| &*it.report.workload).collect();
+        let writers = || logs.iter().map(|log| &log.report).filter(|it| it.has_producers);
+        if rate > 0 && writers().any(|report| report.rate == 0) {
+            let text = format!("--log: {label} mixes full load and a fixed rate in one round");
+            return Err(Error::Usage(text));
+        }
+        results.row(&Vec::from_iter(workloads).join(" + "), rate, label).add(Round::merge(&logs));
     }
     Ok(results)
 }
@@ -167,7 +202,7 @@ struct Session<'a> {
     results: Results,
 }
 
-impl Session<'_> {
+impl<'a> Session<'a> {
     /// Makes all runs, and writes the page.
     fn finish(&mut self) -> Result<Summary, Error> {
         self.results.commands.push(page::command());
@@ -177,8 +212,37 @@ impl Session<'_> {
         let path = self.write_page()?;
         let details = page::text(&self.results);
         let overview = page::overview(&self.results).unwrap_or_default();
-        let text = format!("{details}\n{overview}The page is {}", path.display());
-        Ok(Summary { text, has_failed: self.results.has_failures() })
+        let highest = highest_rates::overview(&self.results);
+        let text = format!("{details}\n{overview}{highest}The page is {}", path.display());
+        Ok(Summary { text, status: self.status() })
+    }
+
+    fn status(&self) -> Status {
+        let results = &self.results;
+        let is_worse = results.rows().any(|(case, row)| figures::is_worse(case, row))
+            || results
+                .searches
+                .iter()
+                .any(|it| highest_rates::verdict(results, it) == Verdict::Worse);
+        // A search takes the place of the verdict on full load.
+        let mut cases =
+            results.cases.iter().filter(|it| it.rate > 0 || results.searches.is_empty());
+        let is_judged = cases.all(figures::is_judged) && !interrupt::was_asked();
+        let lacks_rate = results.searches.iter().any(|row| row.search.rate().is_none())
+            || self.arguments.has_search() && results.searches.is_empty();
+        if results.has_failures() {
+            Status::Failed
+        } else if self.arguments.fail_if_worse && is_worse {
+            Status::Worse
+        } else if self.arguments.fail_if_worse && !is_judged || lacks_rate {
+            Status::Missed
+        } else {
+            Status::Success
+        }
+    }
+
+    fn configurations_of(&self, workload: &str) -> Vec<&'a Configuration> {
+        self.configurations.iter().filter(|it| it.workload == workload).collect()
     }
 
     fn write_page(&self) -> Result<PathBuf, Error> {
@@ -190,11 +254,44 @@ impl Session<'_> {
         for (position, rate) in plan::rates(self.arguments).into_iter().enumerate() {
             self.measure_case(workload, rate, position == 0)?;
         }
+        if self.arguments.has_search() && !interrupt::was_asked() {
+            self.search(workload)?;
+        }
         let Some(slowest) = self.results.slowest_rate(workload) else { return Ok(()) };
-        self.arguments.percent.iter().try_for_each(|percent| {
+        self.arguments.percentages().iter().try_for_each(|percent| {
             let rate = format!("{:.2e}", (slowest * f64::from(*percent) / 100.0).max(1.0));
             self.measure_case(workload, Some(&rate), false)
         })
+    }
+
+    /// Searches for the highest rate of each configuration that has passed its full load. The
+    /// configurations take turns after each run.
+    fn search(&mut self, workload: &str) -> Result<(), Error> {
+        let mut running = VecDeque::new();
+        for configuration in self.configurations_of(workload) {
+            let options = Options { search: self.arguments.search, ..configuration.options(None)? };
+            if let Some(rate) = self.results.row(workload, 0, &configuration.label).sustained_rate()
+            {
+                let search = Search::new(&options, rate as u64, self.arguments.rounds.into());
+                running.push_back((configuration, options, search));
+            }
+        }
+        while let Some((configuration, options, mut search)) = running.pop_front() {
+            let label = configuration.label.clone();
+            let name = format!("{workload}, search for {label}");
+            let goes_on = search.advance(Some(&name), &options, |mut options| {
+                let mut nodes = configuration.start(&mut options)?;
+                let report = crate::run::run(&options);
+                nodes.as_mut().map_or(Ok(()), |nodes| nodes.check_running()).and(report)
+            });
+            let workload = workload.to_owned();
+            self.results.set_search(SearchRow { workload, label, search: search.clone() });
+            self.write_page()?;
+            if goes_on {
+                running.push_back((configuration, options, search));
+            }
+        }
+        Ok(())
     }
 
     /// Runs all rounds of one workload at one rate. A configuration that fails gets no more rounds.
@@ -204,8 +301,7 @@ impl Session<'_> {
         rate: Option<&str>,
         is_first: bool,
     ) -> Result<(), Error> {
-        let mut order: Vec<&Configuration> =
-            self.configurations.iter().filter(|it| it.workload == workload).collect();
+        let mut order = self.configurations_of(workload);
         for round in 1..=self.arguments.rounds {
             for configuration in order.iter().take_while(|_| !interrupt::was_asked()) {
                 let options = configuration.options(rate)?;
@@ -257,7 +353,7 @@ impl Session<'_> {
                 options.producing.rate,
                 &configuration.label,
             );
-            if !prewarm::until_level(&options, self.arguments.prewarm)? {
+            if !prewarm::warm_up(&options, self.arguments.prewarm)? {
                 row.warnings.insert("The broker was still getting faster after --prewarm.".into());
             }
         }
@@ -265,9 +361,13 @@ impl Session<'_> {
         let path = self.folder.join(&log);
         let report = crate::run::run(&Options { hdr_log: Some(path.clone()), ..options });
         let exit = nodes.as_mut().and_then(|nodes| nodes.check_running().err());
-        let Report { work, are_consumers_behind, .. } = report?;
+        let Report { work, are_consumers_behind, are_disks_behind, .. } = report?;
         let p99 = work.latency.map_or("unknown".into(), |latency| time(latency.p99_us));
-        let doubt = if are_consumers_behind { ", but the consumers fell behind" } else { "" };
+        let doubt = match (are_consumers_behind, are_disks_behind) {
+            (true, _) => ", but the consumers fell behind",
+            (false, true) => ", but unwritten data piled up",
+            (false, false) => "",
+        };
         say!("  {} msg/s, p99 {p99}{doubt}", grouped(work.messages_per_second as u64));
         let mut round = Round::merge(&[hdr_log::read(&path)?]);
         round.log = Some(log);

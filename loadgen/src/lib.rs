@@ -7,6 +7,7 @@
 //! | `produce`, `consume` | The producers and the consumers. |
 //! | `cluster`, [`net`] | Topics, leaders and connections. |
 //! | [`measure`], [`report`] | Latencies, the use of CPU and disk, and the result. |
+//! | [`search`] | The highest rate under a latency goal. |
 //! | [`verify`] | The checks for lost, repeated and reordered messages. |
 //! | [`compare`] | Runs of several configurations, the page about them, and the self-test. |
 //!
@@ -35,6 +36,7 @@ pub mod options;
 mod produce;
 pub mod report;
 pub mod run;
+pub mod search;
 pub mod verify;
 mod worker;
 pub mod workload;

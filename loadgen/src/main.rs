@@ -7,13 +7,15 @@ use std::process::ExitCode;
 use clap::Parser;
 use ringlog_loadgen::machine::VERSION;
 use ringlog_loadgen::options::Options;
+use ringlog_loadgen::report::{Status, Summary};
 use ringlog_loadgen::workload::{self, BUILT_IN};
-use ringlog_loadgen::{Error, compare, run};
+use ringlog_loadgen::{Error, compare, run, search};
 
 /// Generates load for a Kafka-compatible broker, measures latency, and verifies what it reads.
 ///
-/// The exit code is 1 if the run or a check failed, 2 if the options are invalid, and 3 if the
-/// broker did not keep up with --rate.
+/// The exit code is 1 if the run or a check failed, 2 if the options are invalid, 3 if the
+/// broker did not keep up with --rate or a search found no rate, and 4 if --fail-if-worse found a
+/// regression.
 #[derive(Parser)]
 #[command(name = "ringlog-loadgen", version = VERSION)]
 enum Command {
@@ -47,17 +49,15 @@ fn main() -> ExitCode {
         Command::Run(_) | Command::Produce(_) => measure(&[]),
         Command::Consume(_) => measure(CONSUME),
         Command::EndToEnd(_) => measure(&["--groups=1"]),
-        Command::Compare(arguments) => {
-            compare::run(&arguments).map(|it| (it.text, it.has_failed.into()))
+        Command::Compare(arguments) => compare::run(&arguments),
+        Command::SelfTest(arguments) => compare::self_test::run(arguments),
+        Command::Workloads { name } => {
+            Ok(Summary { text: workloads(name.as_deref()), status: Status::Success })
         }
-        Command::SelfTest(arguments) => {
-            compare::self_test::run(arguments).map(|it| (it.text, it.has_failed.into()))
-        }
-        Command::Workloads { name } => Ok((workloads(name.as_deref()), 0)),
     };
     match result {
-        Ok((text, code)) if writeln!(std::io::stdout(), "{}", text.trim_end()).is_ok() => {
-            code.into()
+        Ok(summary) if writeln!(std::io::stdout(), "{}", summary.text.trim_end()).is_ok() => {
+            ExitCode::from(summary.status as u8)
         }
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
@@ -67,22 +67,28 @@ fn main() -> ExitCode {
     }
 }
 
-/// Parses the options again on top of `defaults` and the workload, and makes the run. Returns the
-/// output and the exit code.
-fn measure(defaults: &[&str]) -> Result<(String, u8), Error> {
+/// Parses the options again on top of `defaults` and the workload, and makes the run or the search.
+fn measure(defaults: &[&str]) -> Result<Summary, Error> {
     let words = std::env::args_os().skip(2).map(|word| word.into_string());
     let words = words.collect::<Result<Vec<_>, _>>();
     let words = words.map_err(|word| Error::Usage(format!("{word:?} is not UTF-8")))?;
-    let mut options = workload::resolve(defaults, &words)?;
+    let options = workload::resolve(defaults, &words)?;
     if defaults == CONSUME && options.writes() {
         return Err(Error::Usage("this workload writes, so use `run` instead of `consume`".into()));
     }
-    if options.workload.as_deref().is_some_and(workload::is_built_in) {
-        options = workload::resolve_for(run::count_shards(&options), defaults, &words)?;
+    let is_built_in = options.workload.as_deref().is_some_and(workload::is_built_in);
+    let shards = if is_built_in { run::count_shards(&options) } else { 0 };
+    if options.search.p99_goal.is_some() {
+        let defaults = [defaults, &search::DEFAULTS].concat();
+        return search::command::run(&workload::resolve_for(shards, &defaults, &words)?);
     }
-    let report = run::run(&options)?;
-    let code = if report.is_success() { 3 * u8::from(report.is_rate_missed) } else { 1 };
-    Ok((if options.json { report.json() } else { report.text() }, code))
+    let report = run::run(&workload::resolve_for(shards, defaults, &words)?)?;
+    let status = match (report.is_success(), report.is_rate_missed) {
+        (false, _) => Status::Failed,
+        (true, true) => Status::Missed,
+        (true, false) => Status::Success,
+    };
+    Ok(Summary { text: if options.json { report.json() } else { report.text() }, status })
 }
 
 fn workloads(name: Option<&str>) -> String {

@@ -135,6 +135,9 @@ pub struct Options {
     /// Save each second's latencies in HdrHistogram's log format, for `compare --log`
     #[arg(long, value_name = "FILE")]
     pub hdr_log: Option<PathBuf>,
+    /// The search for the highest rate.
+    #[command(flatten, next_help_heading = "Search")]
+    pub search: SearchOptions,
     /// The topics.
     #[command(flatten, next_help_heading = "Topics")]
     pub topics: TopicOptions,
@@ -144,6 +147,18 @@ pub struct Options {
     /// The consumers.
     #[command(flatten, next_help_heading = "Consumers")]
     pub consuming: Consuming,
+}
+
+/// The options of a [search](crate::search).
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct SearchOptions {
+    /// Search for the highest rate that can last with this p99, such as 100ms. With consumers, the
+    /// goal also holds from producer to consumer
+    #[arg(long, value_name = "MILLISECONDS", value_parser = parse_millis)]
+    pub p99_goal: Option<f64>,
+    /// How long a search may take after its full load [default: as long as 30 runs, or 10m]
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds, requires = "p99_goal")]
+    pub time_limit: Option<f64>,
 }
 
 /// The options that describe the topics.

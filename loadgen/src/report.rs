@@ -6,11 +6,33 @@ use std::fmt;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
+use crate::error::Error;
 use crate::machine::Host;
 use crate::measure::meter::Meter;
 use crate::measure::settings::Settings;
 use crate::measure::usage::Usage;
 use crate::verify::checker::Verdict;
+
+/// How a command has ended. The numbers are its exit codes, and 2 stands for wrong options.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Status {
+    /// All went well.
+    Success = 0,
+    /// A run or a check has failed.
+    Failed = 1,
+    /// The rate was missed, a search has found no rate, or `--fail-if-worse` could not judge.
+    Missed = 3,
+    /// `--fail-if-worse` has found a regression.
+    Worse = 4,
+}
+
+/// What a command has found.
+pub struct Summary {
+    /// What the program prints.
+    pub text: String,
+    /// What it exits with.
+    pub status: Status,
+}
 
 /// Percentiles of one kind of latency, in microseconds.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
@@ -249,6 +271,29 @@ impl Report {
         self.counts.failure.is_none() && self.counts.verification.iter().all(Verdict::is_clean)
     }
 
+    /// Why the run was no success.
+    pub fn failure(&self) -> Option<String> {
+        let reason = || self.counts.failure.clone().unwrap_or("--verify failed".into());
+        (!self.is_success()).then(reason)
+    }
+
+    /// Turns a [failure](Report::failure) into an error.
+    pub(crate) fn into_result(self) -> Result<Report, Error> {
+        self.failure().map_or(Ok(self), |failure| Err(Error::Broker(failure)))
+    }
+
+    /// The latency of acknowledgements or that from producer to consumer, whichever has the higher
+    /// p99. A latency goal is about this one.
+    pub fn longest_latency(&self) -> Option<Latency> {
+        let both = self.work.latency.into_iter().chain(self.end_to_end_latency);
+        both.max_by(|one, other| one.p99_us.total_cmp(&other.p99_us))
+    }
+
+    /// The messages per second that could last. Logs of version 0.3 only have the producers' rate.
+    pub fn sustained_rate(&self) -> f64 {
+        self.sustained_rate.unwrap_or(self.work.messages_per_second)
+    }
+
     /// One JSON object on one line.
     pub fn json(&self) -> String {
         serde_json::to_string(self).expect("a report holds nothing that JSON cannot")
@@ -307,6 +352,13 @@ impl Report {
         lines.extend(counts.failure.iter().map(|failure| format!("failed: {failure}")));
         lines.join("\n")
     }
+}
+
+/// An empty Markdown table with this header.
+pub(crate) fn table(header: impl IntoIterator<Item = impl ToString>) -> comfy_table::Table {
+    let mut table = comfy_table::Table::new();
+    table.load_preset(comfy_table::presets::ASCII_MARKDOWN).set_header(header);
+    table
 }
 
 /// A time with a unit that fits it.

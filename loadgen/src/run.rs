@@ -249,6 +249,7 @@ fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Repo
                 before = plan.probe.read();
             }
             collector.take(closed);
+            shared.has_failed.fetch_or(collector.has_missed_goal(), Ordering::Relaxed);
         }
         let ended = threads.into_iter().map(|it| it.join().expect("a panic ends the process"));
         (ended.collect::<Result<Vec<Counts>, Error>>(), plan.probe.read().since(before))

@@ -29,8 +29,11 @@ pub const BUILT_IN: &[(&str, &str)] = files! {
     "many" "burst" "retention" "backlog" "replay"
 };
 
-/// The options that say where a run writes. A file from someone else must not choose that.
-const ONLY_ON_THE_COMMAND_LINE: [&str; 8] = [
+/// The options that say where a run writes, and what it is for. A file from someone else must not
+/// choose that.
+const ONLY_ON_THE_COMMAND_LINE: [&str; 10] = [
+    "p99-goal",
+    "metrics-port",
     "bootstrap-server",
     "command-config",
     "topic",
@@ -102,6 +105,9 @@ pub fn resolve_for(shards: usize, defaults: &[&str], words: &[String]) -> Result
         })
     };
     let mut options = parse(&[])?;
+    if options.search.p99_goal.is_some() && options.producing.rate > 0 {
+        return Err(Error::Usage("--p99-goal searches for the rate, so give no --rate".into()));
+    }
     if let Some(name) = options.workload.take() {
         let with_file = || -> anyhow::Result<Options> {
             let file = read(&name)?;

@@ -1,5 +1,7 @@
 //! Tests the program: signals, exit codes, printed output and written files.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -12,15 +14,15 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::{Broker, assert_has, words};
 
 /// A broker, and a folder in which the program runs.
-struct Site(Broker, TemporaryFolder);
+pub struct Site(pub Broker, pub TemporaryFolder);
 
 impl Site {
-    fn new() -> Site {
+    pub fn new() -> Site {
         Site(Broker::start(1), TemporaryFolder::empty())
     }
 
     /// Starts the program. `HERE` stands for the broker's address, with a host name.
-    fn start(&self, line: &str) -> Child {
+    pub fn start(&self, line: &str) -> Child {
         let address = format!("localhost:{}", self.0.addresses[0].port());
         let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog-loadgen"));
         command.args(words(&line.replace("HERE", &address))).current_dir(self.1.path());
@@ -40,7 +42,7 @@ impl Site {
 }
 
 /// All that the program has printed. It must exit with `code`.
-fn output(child: Child, code: i32) -> String {
+pub fn output(child: Child, code: i32) -> String {
     let output = child.wait_with_output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{text}");
@@ -51,7 +53,8 @@ fn output(child: Child, code: i32) -> String {
 fn a_run_that_is_stopped_reports_what_it_has_and_cleans_up() {
     for signal in [Signal::INT, Signal::TERM] {
         let site = Site::new();
-        let json = site.interrupt("run single --duration 600 --json --hdr-log log", signal);
+        let json = site
+            .interrupt("run single --fixed-batches --duration 600 --json --hdr-log log", signal);
         let report: Report = serde_json::from_str(&json).unwrap();
         assert!(report.stopped && report.work.messages > 0 && site.0.state().topic.is_none());
         let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
@@ -65,7 +68,7 @@ fn the_exit_code_says_what_happened() {
     site.0.state().pause = Duration::ZERO..Duration::from_millis(1500);
     for (line, code, expected) in [
         ("run --rate 100 --duration 1", 3, "warning: The rate was missed"),
-        ("run single --duration 1.2", 0, "    1 s produce  "),
+        ("run single --fixed-batches --duration 1.2", 0, "    1 s produce  "),
         ("end-to-end --messages 1500", 0, "\nconsume: 1,500 messages read in"),
         ("workloads lz4", 0, "compression = \"lz4\""),
         ("produce --bootstrap-server 127.0.0.1:1", 1, "connect to 127.0.0.1:1"),
@@ -79,6 +82,14 @@ fn the_exit_code_says_what_happened() {
         // This broker accepts any replication factor, and does not obey it.
         ("run production --tls=off --producers 1 --messages 16", 0, "factor was 1, not 3"),
         ("compare --with broker=HERE --output . --extend", 1, "read ./results.json"),
+        ("run lz4 --payload /proc/version", 2, "would repeat the file's 1 lines"),
+        ("run --topic-config compression.type=lz4 --payload /proc/version", 2, "would repeat"),
+        ("run --p99-goal 100ms --rate 1k", 2, "give no --rate"),
+        ("run replay --p99-goal 100ms", 2, "needs producers"),
+        ("compare backlog --with broker=HERE --p99-goal 1s", 2, "needs a steady load"),
+        ("compare --with broker=HERE --p99-goal 1s --rate 1k", 2, "give no rate"),
+        ("compare --with broker=HERE --vary data-dir=a,b", 2, "does not get --data-dir=a"),
+        ("compare --with broker=HERE --fail-if-worse", 2, "needs --vary"),
         ("consume", 2, "give the --topic"),
         ("compare --with broker=HERE --vary topic=a,b", 2, "its own topics"),
         ("compare --with broker=HERE --vary acks=1,2", 2, "invalid value '2'"),
@@ -93,7 +104,7 @@ fn the_exit_code_says_what_happened() {
 fn a_comparison_leaves_its_page_after_a_failure_and_after_ctrl_c() {
     let site = Site::new();
     let page = |number| site.1.path().join(format!("ringlog-compare-{number}/index.html"));
-    let text = site.interrupt("compare single --with broker=HERE --with warmup=0", Signal::INT);
+    let text = site.interrupt("compare --with broker=HERE --with warmup=0 --rate 1k", Signal::INT);
     assert_has(&text, "The run was stopped early");
     assert_has(&std::fs::read_to_string(page(1)).unwrap(), "\"curve\":[");
     site.0.state().batch_errors.push_back(ErrorCode::InvalidRecord);
@@ -188,10 +199,56 @@ fn logs_are_rounds_unless_they_overlap_in_time() {
         let mut report = Report { began: began.into(), ..logged.report.clone() };
         report.counts.seconds = 40.0;
         report.work.messages_per_second = 500.0;
+        report.settings.0.insert("inflight".into(), if *name == "b3" { "9" } else { "5" }.into());
         log.finish(&report).unwrap();
     }
     let line = "compare --log a=a1 a=a2 a=a3 b=b1 b=b2 b=b3 ab=a1 ab=a2 ab=a3 ab=b1 ab=b2 ab=b3";
     let text = output(site.start(line), 0);
     assert_has(&text, "compared with a, b shows no difference");
     assert_has(&text, "compared with a, ab is better in rate (× 2.00).");
+    assert_eq!(text.matches("differed in inflight (5 → 5 or 9)").count(), 2, "{text}");
+
+    let one = "a=a1 a=a2 a=a3";
+    let two = "ab=a1 ab=a2 ab=a3 ab=b1 ab=b2 ab=b3";
+    for (first, second, code) in [(one, two, 0), (two, one, 4), (two, "a=a1", 3)] {
+        output(site.start(&format!("compare --fail-if-worse --log {first} {second}")), code);
+    }
+}
+
+/// Serves the metrics of a node with 32 shards, whose CPU time grows with each request. Returns the
+/// port.
+fn serve_metrics(broker: Broker) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for (seconds, mut stream) in listener.incoming().flatten().enumerate() {
+            BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+            let topic = broker.state().topic.clone().unwrap_or_default().name;
+            let shards = "ringlog_shard_cpu_seconds_total{shard=\"0\"} 0\n".repeat(32);
+            let page = format!(
+                "HTTP/1.0 200 OK\r\n\r\nringlog_build_info{{node_id=\"0\"}} 1\n{shards}\
+                 process_cpu_seconds_total {seconds}\nsize{{topic=\"{topic}\"}} 1\n"
+            );
+            stream.write_all(page.as_bytes()).unwrap();
+        }
+    });
+    port
+}
+
+#[test]
+fn the_metrics_of_a_remote_node_size_the_load_and_tell_its_cpu_time() {
+    let site = Site::new();
+    site.0.state().is_ringlog = true;
+    let own = serve_metrics(site.0.clone());
+    let of_another_cluster = serve_metrics(Broker::start(1));
+    for (port, options, expected) in [
+        (own, "", "64 partitions, 1 replica, 64 producers"),
+        (own, "--json", "\"broker_cpu_seconds\":1.0,"),
+        (own, "--partitions 4", "At most 4 of the brokers' 32 shards led a partition"),
+        (of_another_cluster, "--json", "\"broker_cpu_seconds\":null,"),
+        (1, "", "CPU time and shards are unknown"),
+    ] {
+        let line = format!("run bulk --messages 64 --metrics-port {port} {options}");
+        assert_has(&output(site.start(&line), 0), expected);
+    }
 }

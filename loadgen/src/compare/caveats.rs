@@ -1,6 +1,6 @@
 //! The reasons for which a difference between two rows does not mean what it seems to.
 
-use self::Kind::{Consuming, Cpu, Median, Rate, Tail};
+use self::Kind::{Consuming, Cpu, Disk, Median, Rate, Tail};
 use super::results::{Round, Row};
 use crate::report::Report;
 
@@ -8,6 +8,8 @@ use crate::report::Report;
 const QUEUE_RATIO_MAX: f64 = 1.25;
 /// The kernel reports CPU time in steps of 10 ms, which are 5 % of this many seconds.
 const CPU_SECONDS_MIN: f64 = 0.2;
+/// With fewer bytes of records, a disk's count mostly shows other writes.
+const RECORD_BYTES_MIN: u64 = 100_000_000;
 
 /// The kinds of figures that get a verdict.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -19,6 +21,8 @@ pub enum Kind {
     /// How long messages take to reach the consumers.
     Consuming,
     Cpu,
+    /// The bytes that the disks write.
+    Disk,
 }
 
 /// What the reader of a verdict has to know.
@@ -35,6 +39,13 @@ impl Caveats {
         let mut caveats = Caveats::default();
         caveats.check_runs(rate, rows);
         caveats.check_settings(rate, rows);
+        caveats
+    }
+
+    /// The caveats that follow from the settings alone, at any fixed rate.
+    pub fn of_settings(rows: [&Row; 2]) -> Caveats {
+        let mut caveats = Caveats::default();
+        caveats.check_settings(1, rows);
         caveats
     }
 
@@ -55,6 +66,17 @@ impl Caveats {
                 let why = format!("The consumers of {label} fell behind, which spared it work.");
                 self.add(&[Rate, Median, Tail, Cpu], why);
             }
+            if share(row, |it| it.are_disks_behind) > 0.0 {
+                // To take a burst into the cache is a merit, but it is not a highest rate.
+                let withheld = if rate == 0 { &[Rate, Median, Tail][..] } else { &[] };
+                self.add(
+                    withheld,
+                    format!("The disks of {label} could not bear its rate for long."),
+                );
+            }
+            if share(row, |it| it.is_emulation_late) > 0.5 {
+                self.add(&[Rate, Tail, Consuming], format!("The emulation has delayed {label}."));
+            }
         }
         // A generator that holds back the winner makes a difference smaller, but not wrong.
         rows.sort_by(|one, other| median(one, Round::rate).total_cmp(&median(other, Round::rate)));
@@ -63,7 +85,7 @@ impl Caveats {
             let why = format!("The generator may have been the limit of {}.", slower.label);
             self.add(&[Rate, Median, Tail, Consuming], why);
         }
-        let p99 = |round: &Round| round.reports[0].work.latency.map_or(0.0, |it| it.p99_us);
+        let p99 = |round: &Round| round.percentile(round.tag(), 0.99).unwrap_or(0.0);
         rows.sort_by(|one, other| median(one, p99).total_cmp(&median(other, p99)));
         let [_, later] = rows;
         if share(later, Report::is_generator_late) > 0.5 {
@@ -74,6 +96,11 @@ impl Caveats {
         if rate == 0 && one.max(other) > QUEUE_RATIO_MAX * one.min(other) {
             let why = "One side had more messages in flight, so compare latency at a --rate.";
             self.add(&[Median, Tail, Consuming], why);
+        }
+        let is_short =
+            |it: &Report| it.write_amplification.is_some() && it.work.bytes < RECORD_BYTES_MIN;
+        if rows.iter().any(|row| share(row, is_short) > 0.0) {
+            self.add(&[Disk], "The runs wrote too little to judge the disks' bytes.");
         }
         let is_idle =
             |it: &Report| it.usage.broker_cpu_seconds.is_some_and(|it| it < CPU_SECONDS_MIN);
@@ -100,7 +127,7 @@ impl Caveats {
         if has_backlog && differs("compression") && is("repeat", "false").contains(&true) {
             self.add(&[Consuming, Cpu], "A compressed backlog of the same size has more messages.");
         }
-        if is("acks", "0").contains(&true) {
+        if rows.iter().any(|row| row.ever_had("acks", "0")) {
             self.add(&[Median, Tail], "With acks=0, there is no acknowledgement to wait for.");
         } else if differs("acks") && !is_replicated {
             self.add(&[], "With one replica, acks=all has no follower to wait for.");
@@ -123,7 +150,7 @@ impl Caveats {
         if rate == 0 && rows.iter().any(|row| row.setting("batch-messages").is_some()) {
             self.add(&[], "Batches of a fixed size do not reach a broker's highest rate.");
         }
-        if only_one("io", "buffered") {
+        if differs("io") && rows.iter().any(|row| row.ever_had("io", "buffered")) {
             self.add(&[Cpu], "The CPU time of io=buffered lacks the kernel's write-back.");
         }
     }

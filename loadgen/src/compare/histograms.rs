@@ -111,7 +111,8 @@ impl Chart {
 /// An image with a legend, and a chart for each case. All charts have the same latency axis.
 pub fn svg(results: &Results) -> String {
     let labels = results.labels();
-    let charts: Vec<_> = results.cases.iter().filter_map(|case| Chart::of(case, &labels)).collect();
+    let charts: Vec<_> =
+        results.pictured_cases().filter_map(|case| Chart::of(case, &labels)).collect();
     let steps = whole_decades(&charts);
     let charts_top = (labels.len() + 2) * LINE_HEIGHT;
     let width = charts.len().clamp(1, COLUMNS) * CHART_WIDTH;

@@ -23,6 +23,13 @@ function setupOf({ setup, timelines: { length: rounds } }) {
   return rounds > 0 ? `${setup}, ${rounds} round${rounds > 1 ? 's' : ''}` : '';
 }
 
+function addLabel(line, label) {
+  const name = add(line, 'th', { scope: 'row' });
+  add(name, 'span', { textContent: '■\u00a0' }).style.color = colour(label);
+  name.append(label);
+  return name;
+}
+
 function drawTable() {
   const head = add('table', 'tr');
   for (const [name, unit] of [['configuration', ''], ...results.columns]) {
@@ -34,9 +41,7 @@ function drawTable() {
     if (haveOneSetup) add(heading, 'small', { textContent: setupOf(rows[0]) });
     for (const row of rows) {
       const line = add('table', 'tr');
-      const name = add(line, 'th', { scope: 'row' });
-      add(name, 'span', { textContent: '■\u00a0' }).style.color = colour(row.label);
-      name.append(row.label);
+      const name = addLabel(line, row.label);
       if (row.failed) add(name, 'span', { textContent: ' failed', className: 'worse' });
       if (!haveOneSetup) add(name, 'small', { textContent: setupOf(row) });
       for (const { median, range, ratio, verdict } of row.cells) {
@@ -93,23 +98,28 @@ function drawChart(parent, title, x, y, lines, style = () => ({})) {
   new ResizeObserver(() => chart.setSize(size())).observe(figure);
 }
 
-function drawLatencies({ title, rows }, tag) {
-  const known = rows.filter((row) => row.latencies[tag]).map((row) => ({ label: row.label, ...row.latencies[tag] }));
-  if (known.length === 0) return;
+const latenciesOf = (rows, tag) => rows.filter((row) => row.latencies[tag]).map((row) => ({ label: row.label, ...row.latencies[tag] }));
+
+function drawHistogram(parent, { title, rows }, tag) {
+  const known = latenciesOf(rows, tag);
   const used = known.flatMap((row) => Object.keys(row.bars).map(Number));
   const first = Math.min(...used) - 1;
   const steps = count(Math.max(...used) + 2 - first).map((step) => first + step);
   const values = steps.map((step) => 10 ** (step / results.stepsPerDecade));
   const digits = steps.length > 3 * results.stepsPerDecade ? [1] : [1, 2, 5];
   const ticks = count(10).flatMap((power) => digits.map((digit) => digit * 10 ** (power - 3)));
-  drawChart('latencies', `${title}: ${LATENCIES[tag]}, share of the messages`,
+  drawChart(parent, `${title}: ${LATENCIES[tag]}, share of the messages`,
     { ...LATENCY, values, ticks: ticks.filter((tick) => tick >= values[0] && tick <= values.at(-1)) },
     { format: (share) => `${compact(share * 100)} %` },
     known.map((row) => ({ label: row.label, values: steps.map((step) => row.bars[step] ?? 0) })),
     (label) => ({ fill: `${colour(label)}26` }));
+}
+
+function drawPercentiles(parent, { title, rows }, tag) {
+  const known = latenciesOf(rows, tag);
   const nines = known[0].curve.map((_, step) => step / results.stepsPerDecade);
   const percentile = (at) => `p${Number((100 - 100 / 10 ** at).toFixed(Math.max(0, Math.ceil(at) - 1)))}`;
-  drawChart('latencies', `${title}: ${LATENCIES[tag]}, by percentile`,
+  drawChart(parent, `${title}: ${LATENCIES[tag]}, by percentile`,
     { name: 'percentile', values: nines, format: percentile, ticks: [Math.log10(2), 1, 2, 3, 4, 5] },
     LATENCY, known.map((row) => ({ label: row.label, values: row.curve })));
 }
@@ -132,24 +142,64 @@ function drawTimelines({ title, rows }) {
   drawChart('timelines', `${title}: p99`, x, LATENCY, lines((it) => (it?.messages ? it.p99_ms : null)));
 }
 
-function drawRates(workload) {
-  const cases = results.cases.filter((it) => it.workload === workload && it.rate > 0).sort((a, b) => a.rate - b.rate);
-  if (cases.length < 2) return;
-  const x = { name: 'rate', values: cases.map((it) => it.rate), format: (rate) => `${compact(rate)}/s` };
-  for (const figure of ['p50', 'p99']) {
-    const values = (label) => cases.map((it) => it.rows.find((row) => row.label === label)?.[figure] ?? null);
-    drawChart('rates', `${workload}: ${figure}`, x, LATENCY, labels.map((label) => ({ label, values: values(label) })));
+// Each of the `points` has a label, a rate and a p99. Returns whether they make a curve.
+function drawCurve(parent, { name, points, highest }) {
+  const rates = distinct(points.map(([, rate]) => rate)).sort((one, other) => one - other);
+  if (rates.length < 2) return false;
+  const values = [0, ...rates];
+  const worst = (label, rate) => Math.max(0, ...points.filter((it) => it[0] === label && it[1] === rate).map((it) => it[2])) || null;
+  const lines = labels.map((label) => ({ label, values: values.map((rate) => worst(label, rate)) }));
+  if (highest[0]?.goal) lines.push({ label: 'the goal', values: values.map(() => highest[0].goal) });
+  const style = (label) => (labels.includes(label)
+    ? { spanGaps: true, points: { show: true, size: 7, fill: colour(label) } }
+    : { stroke: '#888', width: 1, dash: [6, 4], points: { show: false } });
+  drawChart(parent, `${name}: p99 against the rate, in the worst run at each rate`,
+    { name: 'rate', values, format: (rate) => `${compact(rate)}/s` }, LATENCY, lines, style);
+  return true;
+}
+
+function drawHighestRates(parent, highest) {
+  const table = add(parent, 'table');
+  const head = add(table, 'tr');
+  for (const textContent of ['messages a second', `with p99 ≤ ${time(highest[0].goal)}`, 'without a goal']) {
+    add(head, 'th', { textContent, scope: 'col' });
+  }
+  for (const { label, withGoal, withoutGoal } of highest) {
+    const line = add(table, 'tr');
+    addLabel(line, label);
+    for (const textContent of [withGoal, withoutGoal]) add(line, 'td', { textContent });
   }
 }
 
+// The verdict and the main pictures go to the top of the page, and the other latencies further down.
+function drawWorkload(workload) {
+  if (results.workloads.length > 1) add('workloads', 'h2', { textContent: workload.name });
+  const lead = add('workloads', 'div', { className: 'lead', tabIndex: 0 });
+  if (workload.highest.length > 0) drawHighestRates(lead, workload.highest);
+  const verdicts = add(lead, 'ul');
+  for (const textContent of workload.verdicts) add(verdicts, 'li', { textContent });
+  const charts = add('workloads', 'div', { className: 'charts' });
+  const hasCurve = drawCurve(charts, workload);
+  for (const it of results.cases.filter((it) => it.workload === workload.name)) {
+    const tags = Object.keys(LATENCIES).filter((tag) => latenciesOf(it.rows, tag).length > 0);
+    for (const tag of tags) {
+      const leads = tag === tags[0] && workload.pictured.includes(it.title);
+      drawHistogram(leads ? charts : 'latencies', it, tag);
+      drawPercentiles(leads && !hasCurve ? charts : 'latencies', it, tag);
+    }
+  }
+}
+
+results.workloads.forEach(drawWorkload);
 drawTable();
 for (const list of ['conclusions', 'warnings']) {
   results[list].forEach((textContent) => add(list, 'li', { textContent }));
 }
-document.getElementById('origin').textContent = results.origin;
+for (const text of ['origin', 'searches']) document.getElementById(text).textContent = results[text];
+if (results.warnings.length > 0) {
+  document.getElementById('doubts').textContent = `Warnings about these runs: ${results.warnings.length}`;
+}
 for (const it of results.cases) {
   drawSettings(it);
-  Object.keys(LATENCIES).forEach((tag) => drawLatencies(it, tag));
   drawTimelines(it);
 }
-distinct(results.cases.map((it) => it.workload)).forEach(drawRates);

@@ -1,5 +1,5 @@
 //! Presents a comparison: as Markdown, which is also printed, and as one HTML file that needs no
-//! network. This file decides all figures and verdicts, and `page.js` only draws them.
+//! network. All figures and verdicts are decided in Rust, and `page.js` only draws them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -8,18 +8,27 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::caveats::{Caveats, Kind, share};
+use super::caveats::{Caveats, share};
+use super::figures::{
+    BROKER_CPU, Cell, FIGURES, Figure, P99, P999, RATE, VOLUME, Verdict, WRITE_AMPLIFICATION, cell,
+    figures,
+};
+use super::highest_rates;
 use super::histograms::{self, COLOURS, STEPS_PER_DECADE, escape};
 use super::plan::broker_name;
-use super::results::{self, Case, Results, Round, Row, milliseconds, title};
-use super::spread::{DIFFERENCE_MIN, ROUNDS_MIN};
+use super::results::{self, Case, Results, Round, Row, SearchRow, milliseconds, title};
+use super::spread::ROUNDS_MIN;
 use crate::error::Error;
-use crate::report::grouped;
+use crate::measure::settings::OR;
+use crate::report::table;
+use crate::search::Miss;
 
 /// The percentile curve ends at 99.999 %.
 const PERCENTILE_STEPS: u32 = 60;
 /// The settings that the tables show even if all configurations agree on them.
-const MAIN_SETTINGS: [&str; 7] = [
+const MAIN_SETTINGS: [&str; 9] = [
+    "emulated volume",
+    "emulated network delay",
     "version",
     "nodes",
     "replication-factor",
@@ -28,160 +37,6 @@ const MAIN_SETTINGS: [&str; 7] = [
     "io-backend",
     "ringlog.durability",
 ];
-
-/// A column of the table.
-struct Figure {
-    name: &'static str,
-    unit: &'static str,
-    /// It is `None` for a figure that is only shown, and not judged.
-    kind: Option<Kind>,
-    of: fn(&Round) -> Option<f64>,
-}
-
-impl Figure {
-    fn heading(&self) -> String {
-        format!("{}, {}", self.name, self.unit)
-    }
-}
-
-const fn latency(name: &'static str, kind: Kind, of: fn(&Round) -> Option<f64>) -> Figure {
-    Figure { name, unit: "ms", kind: Some(kind), of }
-}
-
-const RATE: Figure =
-    Figure { name: "rate", unit: "msg/s", kind: Some(Kind::Rate), of: |round| Some(round.rate()) };
-const VOLUME: Figure = Figure {
-    name: "volume",
-    unit: "MB/s",
-    kind: None,
-    of: |round| Some(round.sum(|report| report.work.megabytes_per_second)),
-};
-const P99: Figure = latency("p99", Kind::Tail, |round| round.percentile(round.tag(), 0.99));
-const P999: Figure = latency("p99.9", Kind::Tail, |round| round.percentile(round.tag(), 0.999));
-/// It counts messages, because their bytes depend on compression and on the size of the batches.
-const BROKER_CPU: Figure = Figure {
-    name: "broker CPU",
-    unit: "µs/msg",
-    kind: Some(Kind::Cpu),
-    of: |round| {
-        let messages = round.sum(|it| it.work.messages as f64 / it.counts.seconds);
-        Some(1e6 * round.per_second(|report| report.usage.broker_cpu_seconds)? / messages)
-    },
-};
-const DISK_WRITES: Figure = Figure {
-    name: "disk",
-    unit: "writes/s",
-    kind: None,
-    of: |round| round.per_second(|report| report.usage.disk_writes),
-};
-
-const FIGURES: [Figure; 12] = [
-    RATE,
-    VOLUME,
-    latency("p50", Kind::Median, |round| round.percentile(round.tag(), 0.5)),
-    P99,
-    P999,
-    latency("end-to-end p99", Kind::Consuming, |round| round.percentile("end-to-end", 0.99)),
-    latency("end-to-end p99.9", Kind::Consuming, |round| round.percentile("end-to-end", 0.999)),
-    Figure {
-        name: "lag at the end",
-        unit: "messages",
-        kind: None,
-        of: |round| {
-            let lags = round.reports.iter().filter_map(|report| report.consumer_lag);
-            lags.max().map(|lag| lag as f64)
-        },
-    },
-    Figure {
-        name: "catching up",
-        unit: "s",
-        kind: Some(Kind::Consuming),
-        of: |it| {
-            it.reports.iter().filter(|it| it.has_producers).find_map(|it| it.caught_up_seconds)
-        },
-    },
-    BROKER_CPU,
-    DISK_WRITES,
-    Figure {
-        name: "disk",
-        unit: "MB/s",
-        kind: None,
-        of: |round| Some(round.per_second(|report| report.usage.disk_bytes)? / 1e6),
-    },
-];
-
-/// How a figure compares with that of its case's first row.
-#[derive(Clone, Copy, Default, PartialEq, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Verdict {
-    #[default]
-    Unjudged,
-    /// A verdict would mislead, for one of the [`Caveats`].
-    Withheld,
-    Noise,
-    /// The ranges are apart, but the rounds are too few to rule out chance.
-    Uncertain,
-    Better,
-    Worse,
-}
-
-#[derive(Default, Serialize)]
-struct Cell {
-    median: String,
-    /// The lowest and the highest round. It is empty if they look the same.
-    range: String,
-    /// The median divided by the first row's.
-    ratio: String,
-    verdict: Verdict,
-}
-
-fn cell(case: &Case, row: &Row, figure: &Figure) -> Cell {
-    let Some(own) = row.spread(figure.of) else { return Cell::default() };
-    let [median, low, high] = [own.median(), own.low(), own.high()].map(number);
-    let range = if low == high { String::new() } else { format!("{low}–{high}") };
-    let first = Some(&case.rows[0]).filter(|it| it.label != row.label && it.failure.is_none());
-    let base = first.filter(|_| row.failure.is_none()).and_then(|it| it.spread(figure.of));
-    let Some((base, kind)) = base.zip(figure.kind) else {
-        return Cell { median, range, ..Cell::default() };
-    };
-    let ratio = own.median() / base.median();
-    let caveats = Caveats::of(case.rate, [&case.rows[0], row]);
-    // The rounds that lack a figure are its worst, such as those that never caught up.
-    let lacks_rounds = own.rounds() < row.rounds.len() || base.rounds() < case.rows[0].rounds.len();
-    let rounds = case.rows[0].rounds.iter().chain(&row.rounds);
-    let is_rate_missed = rounds.flat_map(|it| &it.reports).any(|it| it.is_rate_missed);
-    let verdict = match own.differs_from(&base) {
-        // Only a broker that was behind at the end of the warm-up can exceed a fixed rate.
-        _ if kind == Kind::Rate && case.rate > 0 && !is_rate_missed => Verdict::Unjudged,
-        _ if lacks_rounds || caveats.withheld.contains(&kind) => Verdict::Withheld,
-        None => Verdict::Unjudged,
-        Some(false) if own.is_apart_from(&base) => Verdict::Uncertain,
-        Some(false) => Verdict::Noise,
-        Some(true) if (ratio > 1.0) == (kind == Kind::Rate) => Verdict::Better,
-        Some(true) => Verdict::Worse,
-    };
-    Cell { median, range, ratio: format!("× {}", number(ratio)), verdict }
-}
-
-/// A number with about three significant digits.
-fn number(value: f64) -> String {
-    match value {
-        0.0 => "0".into(),
-        ..0.1 => format!("{value:.3}"),
-        ..9.995 => format!("{value:.2}"),
-        ..99.95 => format!("{value:.1}"),
-        ..1e4 => grouped(value.round() as u64),
-        ..1e6 => format!("{}k", number(value / 1e3)),
-        _ => format!("{:.2}M", value / 1e6),
-    }
-}
-
-/// The figures that any run has.
-fn figures(results: &Results) -> Vec<&'static Figure> {
-    let is_known =
-        |figure: &&Figure| results.rows().any(|(_, row)| row.spread(figure.of).is_some());
-    FIGURES.iter().filter(is_known).collect()
-}
 
 /// A setting with its value in each row of a case.
 #[derive(Serialize)]
@@ -195,14 +50,13 @@ struct Setting<'a> {
 
 /// What the runs of a case really had. The settings that differ come first.
 fn settings(case: &Case) -> Vec<Setting<'_>> {
-    let rounds = case.rows.iter().filter_map(|row| row.rounds.first());
-    let known = rounds.filter(|round| round.failure.is_none()).map(|round| &round.settings);
+    let known = case.rows.iter().map(|row| &row.settings).filter(|it| !it.0.is_empty());
     let names: BTreeSet<&String> = known.clone().flat_map(|it| it.0.keys()).collect();
     let mut settings = Vec::new();
     for name in names {
         let values = case.rows.iter().map(|row| row.setting(name).unwrap_or("–")).collect();
         let differs = BTreeSet::from_iter(known.clone().filter_map(|it| it.get(name))).len() > 1;
-        let is_partial = known.clone().any(|it| it.get(name).is_none());
+        let is_partial = known.clone().any(|it| it.get(name).is_none_or(|it| it.contains(OR)));
         let prominent = differs || is_partial || MAIN_SETTINGS.contains(&name.as_str());
         settings.push(Setting { name, values, differs, prominent });
     }
@@ -216,9 +70,11 @@ pub fn heading(varied: &[(String, String)], results: &Results) -> String {
         "broker" => values.split(',').map(broker_name).collect::<Vec<_>>().join(" vs "),
         _ => format!("{key} {}", values.replace(',', " vs ")),
     };
-    let mut workloads: Vec<&str> = results.cases.iter().map(|case| &*case.workload).collect();
-    workloads.dedup();
+    let workloads = results.workloads();
+    // What the last command has varied need not be true of the runs that it has extended.
+    let varied = if results.commands.len() > 1 { &[] } else { varied };
     let load = match (&results.cases[..], &workloads[..]) {
+        _ if !results.searches.is_empty() => workloads.join(", "),
         ([case], _) => title(&case.workload, case.rate),
         (cases, [workload]) => format!("{workload} at {} rates", cases.len()),
         _ => workloads.join(", "),
@@ -230,13 +86,13 @@ pub fn heading(varied: &[(String, String)], results: &Results) -> String {
     }
 }
 
-/// A paragraph that compares a row with its case's first.
-fn conclusion(case: &Case, row: &Row) -> Option<String> {
+/// The sentences that compare a row with its case's first. The first of them is the verdict.
+fn conclusion(case: &Case, row: &Row) -> Option<Vec<String>> {
     let title = title(&case.workload, case.rate);
     let label = &row.label;
     let first = &case.rows[0];
     if let Some(failure) = &row.failure {
-        return Some(format!("In {title}, {label} failed: {failure}"));
+        return Some(vec![format!("In {title}, {label} failed: {failure}")]);
     } else if *label == first.label || first.failure.is_some() {
         return None;
     }
@@ -273,28 +129,35 @@ fn conclusion(case: &Case, row: &Row) -> Option<String> {
     if !changes.is_empty() {
         sentences.push(format!("The runs differed in {}.", changes.join(", ")));
     }
-    Some(sentences.join(" "))
+    Some(sentences)
 }
 
 fn conclusions(results: &Results) -> Vec<String> {
-    results.rows().filter_map(|(case, row)| conclusion(case, row)).collect()
+    results.rows().filter_map(|(case, row)| Some(conclusion(case, row)?.join(" "))).collect()
 }
 
-/// Each warning once, with the rows that it is about.
+/// Each warning once, with the rows and searches that it is about.
 fn warnings(results: &Results) -> Vec<String> {
-    let all: BTreeSet<&String> = results.rows().flat_map(|(_, row)| &row.warnings).collect();
-    let name = |(case, row): (&Case, &Row)| match results.cases.len() {
-        1 => row.label.clone(),
-        _ => format!("{} in {}", row.label, title(&case.workload, case.rate)),
-    };
-    let with_rows = |warning: &String| {
-        let rows = results.rows().filter(|(_, row)| row.warnings.contains(warning));
-        match rows.map(name).collect::<Vec<_>>() {
-            rows if rows.len() == results.rows().count() => warning.clone(),
-            rows => format!("{warning} This concerns {}.", rows.join("; ")),
+    let mut sources = Vec::new();
+    for (case, row) in results.rows() {
+        let name = match results.cases.len() + results.searches.len() {
+            1 => row.label.clone(),
+            _ => format!("{} in {}", row.label, title(&case.workload, case.rate)),
+        };
+        sources.push((name, &row.warnings));
+    }
+    for SearchRow { workload, label, search } in &results.searches {
+        sources.push((format!("{label} in the search of {workload}"), &search.warnings));
+    }
+    let all: BTreeSet<&String> = sources.iter().flat_map(|(_, warnings)| *warnings).collect();
+    let with_names = |warning: &String| {
+        let concerned = sources.iter().filter(|(_, warnings)| warnings.contains(warning));
+        match concerned.map(|(name, _)| name.as_str()).collect::<Vec<_>>() {
+            names if names.len() == sources.len() => warning.clone(),
+            names => format!("{warning} This concerns {}.", names.join("; ")),
         }
     };
-    all.into_iter().map(with_rows).collect()
+    all.into_iter().map(with_names).collect()
 }
 
 /// Where and with what the figures were measured.
@@ -329,21 +192,13 @@ fn without_folders(mut words: impl Iterator<Item = String>) -> Vec<String> {
     kept
 }
 
-/// The figures in which a case's first row is level with `row` or better. A difference within the
-/// rounds' spread counts as level.
-fn level_or_better(case: &Case, row: &Row) -> Vec<&'static str> {
-    let holds = |figure: &Figure| {
-        let Some((first, own)) = case.rows[0].spread(figure.of).zip(row.spread(figure.of)) else {
-            return false;
-        };
-        let lead = match figure.kind {
-            Some(Kind::Rate) => own.median() / first.median(),
-            _ => first.median() / own.median(),
-        };
-        lead <= 1.0 + DIFFERENCE_MIN || cell(case, row, figure).verdict == Verdict::Noise
+/// The names of a row's figures that have one of these verdicts.
+fn figures_with(case: &Case, row: &Row, verdicts: &[Verdict]) -> String {
+    let has_it = |figure: &&Figure| {
+        let cell = cell(case, row, figure);
+        !cell.ratio.is_empty() && verdicts.contains(&cell.verdict)
     };
-    let judged = FIGURES.iter().filter(|figure| figure.kind.is_some() && holds(figure));
-    judged.map(|figure| figure.name).chain(holds(&DISK_WRITES).then_some("disk writes")).collect()
+    FIGURES.iter().filter(has_it).map(|figure| figure.name).collect::<Vec<_>>().join(", ")
 }
 
 /// The ratio of a row's rate to the first row's, with the reasons not to take it at face value.
@@ -352,6 +207,9 @@ fn qualified_ratio(case: &Case, row: &Row) -> String {
     for side in [&case.rows[0], row] {
         if share(side, |it| it.are_consumers_behind) > 0.0 {
             parts.push(format!("the consumers of {} fell behind", side.label));
+        }
+        if share(side, |it| it.are_disks_behind) > 0.0 {
+            parts.push(format!("the disks of {} fell behind", side.label));
         }
         if share(side, |it| it.is_generator_saturated) > 0.5 {
             parts.push(format!("the generator may have limited {}", side.label));
@@ -366,12 +224,11 @@ pub fn overview(results: &Results) -> Option<String> {
     if results.has_failures() {
         return None;
     }
-    let figures = [VOLUME, P99, P999, BROKER_CPU, DISK_WRITES];
-    let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
-    let headings =
-        figures.iter().map(Figure::heading).chain([format!("{first_label} is level or better in")]);
-    table.set_header(["workload".into(), "rate".into()].into_iter().chain(headings));
+    let figures = [VOLUME, P99, P999, BROKER_CPU, WRITE_AMPLIFICATION];
+    let mut header = vec!["workload".to_owned(), "rate".to_owned()];
+    header.extend(figures.iter().map(Figure::heading));
+    header.extend([format!("{first_label} is level or better in"), "no verdict on".into()]);
+    let mut table = table(header);
     for case in &results.cases {
         let [first, second] = &case.rows[..] else { continue };
         if first.label != first_label {
@@ -381,7 +238,9 @@ pub fn overview(results: &Results) -> Option<String> {
         for figure in &figures {
             line.push([first, second].map(|row| cell(case, row, figure).median).join(" → "));
         }
-        line.push(level_or_better(case, second).join(", "));
+        line.push(figures_with(case, second, &[Verdict::Noise, Verdict::Worse]));
+        let open = [Verdict::Withheld, Verdict::Uncertain, Verdict::Unjudged];
+        line.push(figures_with(case, second, &open));
         table.add_row(line);
     }
     Some(format!("Each arrow leads from {first_label} to {second_label}.\n\n{table}\n\n"))
@@ -390,12 +249,10 @@ pub fn overview(results: &Results) -> Option<String> {
 /// The tables, the conclusions and the warnings, as Markdown. Each case has its own table, with a
 /// column for each configuration, because that fits into a terminal.
 pub fn text(results: &Results) -> String {
-    let mut text = String::new();
+    let mut text = highest_rates::details(results);
     for case in &results.cases {
-        let mut table = comfy_table::Table::new();
-        table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
         let labels = case.rows.iter().map(|row| row.label.clone());
-        table.set_header([title(&case.workload, case.rate)].into_iter().chain(labels));
+        let mut table = table([title(&case.workload, case.rate)].into_iter().chain(labels));
         for figure in
             FIGURES.iter().filter(|it| case.rows.iter().any(|row| row.spread(it.of).is_some()))
         {
@@ -433,16 +290,52 @@ fn distribution(latencies: &Histogram<u64>) -> Value {
 
 fn row_data(case: &Case, row: &Row, figures: &[&Figure]) -> Value {
     let merged = row.latencies();
-    let median = |quantile| Some(row.spread(|it| it.percentile(it.tag(), quantile))?.median());
     json!({
         "label": row.label,
-        "setup": row.rounds.first().map(|round| &round.reports[0].setup),
+        "setup": row.setup(),
         "failed": row.failure.is_some(),
         "cells": figures.iter().map(|figure| cell(case, row, figure)).collect::<Vec<_>>(),
         "latencies": merged.iter().map(|it| (it.0, distribution(it.1))).collect::<BTreeMap<_, _>>(),
         "timelines": row.rounds.iter().map(|round| &round.timeline).collect::<Vec<_>>(),
-        "p50": median(0.5),
-        "p99": median(0.99),
+    })
+}
+
+/// What the top of the page shows of a workload: its verdicts, and the p99 of each run at a rate.
+fn workload_data(results: &Results, workload: &str) -> Value {
+    let mut verdicts = Vec::new();
+    let mut highest = Vec::new();
+    let mut points = Vec::new();
+    for row in results.searches.iter().filter(|row| row.workload == workload) {
+        verdicts.push(highest_rates::conclusion(results, row));
+        highest.push(json!({
+            "label": row.label,
+            "goal": row.search.goal_ms,
+            "withGoal": highest_rates::with_goal(&row.search),
+            "withoutGoal": highest_rates::without_goal(results, row),
+        }));
+        // A low p99 at a rate that cannot last would flatter.
+        let attempts = row.search.attempts.iter();
+        let shown = attempts.filter(|it| matches!(it.miss, None | Some(Miss::Latency)));
+        points.extend(shown.map(|it| (&row.label, it.rate, it.p99_ms)));
+    }
+    for (case, row) in results.rows().filter(|(case, _)| case.workload == workload) {
+        if highest.is_empty() || row.failure.is_some() {
+            verdicts.extend(conclusion(case, row).into_iter().flatten().take(1));
+        }
+        let p99 = |round: &Round| {
+            round.latencies.keys().filter_map(|tag| round.percentile(tag, 0.99)).reduce(f64::max)
+        };
+        if case.rate > 0 {
+            points.extend(row.rounds.iter().filter_map(p99).map(|it| (&row.label, case.rate, it)));
+        }
+    }
+    let pictured = results.pictured_cases().filter(|case| case.workload == workload);
+    json!({
+        "name": workload,
+        "verdicts": verdicts,
+        "highest": highest,
+        "points": points,
+        "pictured": pictured.map(|case| title(workload, case.rate)).collect::<Vec<_>>(),
     })
 }
 
@@ -454,12 +347,14 @@ pub fn write(heading: &str, results: &Results, folder: &Path) -> Result<PathBuf,
         json!({
             "title": title(&case.workload, case.rate),
             "workload": case.workload,
-            "rate": case.rate,
             "rows": rows,
             "settings": settings(case),
         })
     };
+    let workloads = results.workloads().into_iter().map(|it| workload_data(results, it));
     let data = json!({
+        "workloads": workloads.collect::<Vec<_>>(),
+        "searches": highest_rates::details(results).trim(),
         "stepsPerDecade": STEPS_PER_DECADE,
         "labels": results.labels(),
         "colours": COLOURS,
@@ -490,8 +385,9 @@ pub fn write(heading: &str, results: &Results, folder: &Path) -> Result<PathBuf,
             .map(|()| path)
     };
     let readme = format!(
-        "# {}\n\n{}![Latency histograms](latency.svg)\n{}\n{}\n",
+        "# {}\n\n{}{}![Latency histograms](latency.svg)\n{}\n{}\n",
         escape(heading),
+        highest_rates::overview(results),
         overview(results).unwrap_or_default(),
         text(results),
         origin(results),
@@ -554,6 +450,13 @@ mod tests {
     }
 
     #[test]
+    fn the_overview_does_not_judge_a_figure_without_a_verdict() {
+        // The empty cell is that of the figures in which `a` is level or better.
+        let expected = "|                         | rate, p50, p99, p99.9, broker CPU |";
+        check(0.5, |it| it.are_consumers_behind = true, expected);
+    }
+
+    #[test]
     fn a_figure_that_flatters_one_side_gets_no_verdict() {
         check(0.5, |it| it.is_rate_missed = true, "b is worse in rate (× 0.50). There is no");
         check(2.0, |it| it.rate = 1000, "b is better in p50");
@@ -562,6 +465,8 @@ mod tests {
         check(2.0, |it| it.is_generator_saturated = true, "b is better in rate (× 2.00), p50");
         check(2.0, |it| it.work.messages_per_second = 1000.0, "b is better in broker CPU");
         check(2.0, |it| it.settings.set("message-bytes", 1), "b is better in p50");
+        check(2.0, |it| it.are_disks_behind = true, "b is better in broker CPU");
+        check(0.5, |it| it.is_emulation_late = true, "b is worse in p50 (× 2.00), broker CPU");
         check(2.0, |it| it.settings.0.clear(), "The settings of one side are unknown");
         check(2.0, |it| it.settings.set("acks", 0), "b is better in rate (× 2.00), broker CPU");
     }

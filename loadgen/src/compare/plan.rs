@@ -12,14 +12,15 @@ use super::{Arguments, trial};
 use crate::error::Error;
 use crate::machine::{is_local, load_cores};
 use crate::options::{CpuList, Options};
-use crate::workload;
+use crate::{search, workload};
 
 /// The page has this many colours.
 pub const CONFIGURATIONS_MAX: usize = 12;
 /// The type that statfs(2) gives for tmpfs.
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 /// The options that the comparison sets itself, each with what the user can do instead.
-const RESERVED: [(&[&str], &str); 7] = [
+const RESERVED: [(&[&str], &str); 8] = [
+    (&["p99-goal", "time-limit"], "use --p99-goal and --time-limit"),
     (&["set"], "use the name of the setting as the key"),
     (&["log", "log-format"], "the comparison reads the nodes' logs"),
     (&["topic", "append"], "each run creates and deletes its own topics"),
@@ -114,7 +115,7 @@ pub fn rates(arguments: &Arguments) -> Vec<Option<&str>> {
     let keyed = arguments.vary.iter().chain(&arguments.with).filter(|(key, _)| key == "rate");
     let listed = arguments.rate.iter().chain(keyed.map(|(_, values)| values));
     let mut rates: Vec<_> = listed.flat_map(|values| values.split(',')).map(Some).collect();
-    if !arguments.percent.is_empty() {
+    if !arguments.percentages().is_empty() {
         rates.push(Some("0"));
     }
     if rates.is_empty() { vec![None] } else { rates }
@@ -134,6 +135,9 @@ pub fn configurations(arguments: &Arguments) -> Result<Vec<Configuration>, Error
     let keys = keys.map(canonical).filter(|key| !matches!(*key, "topic-config" | "rate"));
     if let Some(key) = repeated(keys).or(repeated(arguments.workloads.iter().map(String::as_str))) {
         return Err(Error::Usage(format!("{key} is given twice")));
+    }
+    if arguments.has_search() && rates(arguments).len() > 1 {
+        return Err(Error::Usage("--p99-goal searches for the rate, so give no rate".into()));
     }
     let mut combinations = vec![Vec::new()];
     for (key, values) in arguments.vary.iter().filter(|(key, _)| key != "rate") {
@@ -206,7 +210,7 @@ fn label(varied: &[(&str, &str)]) -> String {
         _ => format!("{key}={value}"),
     };
     if varied.is_empty() {
-        "as given".into()
+        "the broker".into()
     } else {
         varied.iter().map(part).collect::<Vec<_>>().join(" ")
     }
@@ -238,6 +242,11 @@ fn configuration(
     let mut warnings = Vec::new();
     let target = value_of(&pairs, "broker").map_or("ringlog", without_name);
     let options = resolve(0, &[], &load, rates(arguments)[0])?;
+    let mut defaults = vec!["--json", "--warmup=2", "--sync-disks"];
+    if arguments.has_search() {
+        search::check(&options)?;
+        defaults.extend(search::DEFAULTS);
+    }
     let broker = if is_address(target) {
         for key in ["nodes", "data-dir"] {
             flags.extend(value_of(&pairs, key).map(|value| flag(key, value)));
@@ -274,7 +283,7 @@ fn configuration(
         broker,
         varied: varied.map(|&(key, value)| (key.into(), value.into())).collect(),
         warnings,
-        defaults: vec!["--json", "--warmup=2", "--sync-disks"],
+        defaults,
         load,
         load_cpus: divide_cpus(arguments).0,
         shards,

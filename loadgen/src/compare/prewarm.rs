@@ -12,8 +12,25 @@ const RUNS_MIN: usize = 6;
 /// The warm-up is given up after this multiple of its shortest length.
 const EXTENSION_MAX: usize = 5;
 
+/// Warms a broker up for at least `seconds`. Returns whether its speed has become level.
+///
+/// Full load makes few and large requests, which leave cold the code that lower rates need most. So
+/// half of its time goes to small requests.
+pub fn warm_up(options: &Options, seconds: f64) -> Result<bool, Error> {
+    let producing = &options.producing;
+    if producing.rate > 0 || producing.batch_messages.is_some() || !options.has_producers() {
+        return until_level(options, seconds);
+    }
+    let mut small = options.clone();
+    let two_fit = 2 * producing.message_bytes < producing.batch_bytes;
+    small.producing.batch_messages = Some(if two_fit { 2 } else { 1 });
+    small.producing.partitions_per_request = 2;
+    let is_level = until_level(&small, seconds / 2.0)?;
+    Ok(until_level(options, seconds / 2.0)? && is_level)
+}
+
 /// Repeats a run for at least `seconds`. Returns whether the broker's speed has become level.
-pub fn until_level(options: &Options, seconds: f64) -> Result<bool, Error> {
+fn until_level(options: &Options, seconds: f64) -> Result<bool, Error> {
     // Each run deletes its topics, so a long warm-up needs no more disk space than a short one.
     let runs = RUNS_MIN.max((seconds / DURATION_DEFAULT).ceil() as usize);
     let options = Options {

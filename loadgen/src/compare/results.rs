@@ -11,8 +11,9 @@ use super::spread::Spread;
 use crate::error::Error;
 use crate::measure::hdr_log::{self, Logged};
 use crate::measure::meter::histogram;
-use crate::measure::settings::Settings;
+use crate::measure::settings::{OR, Settings, any_of};
 use crate::report::{Report, grouped};
+use crate::search::{Search, SearchState};
 
 /// The file beside the page from which `--extend` reads the results.
 pub const FILE: &str = "results.json";
@@ -48,11 +49,9 @@ impl Round {
     /// Adds up the logs of machines that ran at the same time.
     pub fn merge(logs: &[Logged]) -> Round {
         let reports: Vec<Report> = logs.iter().map(|log| log.report.clone()).collect();
-        let failed = reports.iter().find(|report| !report.is_success());
-        let failure =
-            failed.map(|it| it.counts.failure.clone().unwrap_or("--verify failed".into()));
+        let failure = reports.iter().find_map(Report::failure);
         let began = reports.iter().map(|report| report.began).fold(f64::MAX, f64::min);
-        let mut settings = reports[0].settings.clone();
+        let mut settings = Settings::merge(reports.iter().map(|report| &report.settings));
         settings.set("load machines", reports.len());
         let mut round = Round { reports, settings, failure, ..Round::default() };
         let mut seconds = BTreeMap::new();
@@ -92,6 +91,18 @@ impl Round {
         self.sum(|report| report.work.messages_per_second)
     }
 
+    /// The messages per second that the consumers and the disks could have followed.
+    pub fn sustained_rate(&self) -> f64 {
+        self.sum(Report::sustained_rate)
+    }
+
+    /// The topics and clients of each load machine, in words.
+    fn setup(&self) -> String {
+        let mut setups: Vec<&str> = self.reports.iter().map(|it| it.setup.as_str()).collect();
+        setups.sort_unstable();
+        setups.join(" + ")
+    }
+
     /// A count of the brokers divided by its seconds. All generators that can see it see the same.
     pub fn per_second(&self, count: fn(&Report) -> Option<f64>) -> Option<f64> {
         self.reports.iter().find_map(|report| Some(count(report)? / report.counts.seconds))
@@ -113,6 +124,9 @@ pub fn milliseconds(latencies: &Histogram<u64>, quantile: f64) -> f64 {
 pub struct Row {
     pub label: String,
     pub rounds: Vec<Round>,
+    /// The settings of all successful rounds.
+    #[serde(skip)]
+    pub settings: Settings,
     pub warnings: BTreeSet<String>,
     pub failure: Option<String>,
 }
@@ -132,19 +146,40 @@ impl Row {
         {
             self.warnings.insert("The load machines did not start together.".into());
         }
-        let differs =
-            |it: &Round| it.reports[0].setup != first.setup || it.settings != round.settings;
+        let differs = |it: &Round| it.setup() != round.setup() || it.settings != round.settings;
         if round.failure.is_none() && self.rounds.iter().any(differs) {
             self.warnings
                 .insert("The rounds of one configuration differ in their settings.".into());
         }
         self.failure = self.failure.take().or(round.failure.clone());
         self.rounds.push(round);
+        self.merge_settings();
     }
 
-    /// The value that a setting had in the first round.
+    fn merge_settings(&mut self) {
+        let successful = self.rounds.iter().filter(|round| round.failure.is_none());
+        self.settings = Settings::merge(successful.map(|round| &round.settings));
+    }
+
+    /// All values that a setting had.
     pub fn setting(&self, name: &str) -> Option<&str> {
-        self.rounds.first()?.settings.get(name)
+        self.settings.get(name)
+    }
+
+    /// Whether a setting had this value in any run.
+    pub fn ever_had(&self, name: &str, value: &str) -> bool {
+        self.setting(name).is_some_and(|values| values.split(OR).any(|it| it == value))
+    }
+
+    /// The topics and clients of all rounds, in words.
+    pub fn setup(&self) -> String {
+        any_of(self.rounds.iter().map(Round::setup))
+    }
+
+    /// The median of the rounds' sustained rates, unless one has failed.
+    pub fn sustained_rate(&self) -> Option<f64> {
+        let spread = self.spread(|round| Some(round.sustained_rate()))?;
+        self.failure.is_none().then(|| spread.median())
     }
 
     /// The samples of all rounds together, for each tag that has any.
@@ -180,10 +215,20 @@ pub fn title(workload: &str, rate: u64) -> String {
     }
 }
 
+/// The search for the highest rate of one configuration in one workload.
+#[derive(Deserialize, Serialize)]
+pub struct SearchRow {
+    pub workload: String,
+    pub label: String,
+    pub search: Search,
+}
+
 /// All cases, in the order in which they were measured.
 #[derive(Default, Deserialize, Serialize)]
 pub struct Results {
     pub cases: Vec<Case>,
+    #[serde(default)]
+    pub searches: Vec<SearchRow>,
     /// The commands that have added results.
     pub commands: Vec<String>,
     /// How many runs were begun, including those that failed.
@@ -206,7 +251,35 @@ impl Results {
             round.reports = logged.reports;
             round.latencies = logged.latencies;
         }
+        results.cases.iter_mut().flat_map(|case| &mut case.rows).for_each(Row::merge_settings);
         Ok(results)
+    }
+
+    /// Adds a search, or replaces its earlier state.
+    pub fn set_search(&mut self, new: SearchRow) {
+        let is_same = |it: &&mut SearchRow| it.workload == new.workload && it.label == new.label;
+        match self.searches.iter_mut().find(is_same) {
+            Some(old) => *old = new,
+            None => self.searches.push(new),
+        }
+    }
+
+    /// The runs at full load that came before a search.
+    pub fn full_load_of(&self, search: &SearchRow) -> Option<&Row> {
+        let case = self.cases.iter().find(|it| it.workload == search.workload && it.rate == 0)?;
+        case.rows.iter().find(|row| row.label == search.label)
+    }
+
+    /// The name of each workload, in the order of their first runs.
+    pub fn workloads(&self) -> Vec<&str> {
+        let mut seen = BTreeSet::new();
+        self.cases.iter().map(|case| &*case.workload).filter(|it| seen.insert(*it)).collect()
+    }
+
+    /// The cases that a picture of a workload shows: those at equal rates, if it has any.
+    pub fn pictured_cases(&self) -> impl Iterator<Item = &Case> {
+        let has_rate = |name: &str| self.cases.iter().any(|it| it.workload == name && it.rate > 0);
+        self.cases.iter().filter(move |case| case.rate > 0 || !has_rate(&case.workload))
     }
 
     /// Finds or adds a row.
@@ -232,14 +305,18 @@ impl Results {
     /// Whether any run has failed.
     pub fn has_failures(&self) -> bool {
         self.rows().any(|(_, row)| row.failure.is_some())
+            || self.searches.iter().any(|it| matches!(it.search.state(), SearchState::Failed(_)))
     }
 
-    /// The lowest median rate that a configuration has reached in this workload at full load.
+    /// The lowest rate that a search has found in this workload. Without one, it is the lowest rate
+    /// that a configuration has sustained at full load.
     pub fn slowest_rate(&self, workload: &str) -> Option<f64> {
+        let searches = self.searches.iter().filter(|row| row.workload == workload);
+        if let Some(rate) = searches.filter_map(|row| row.search.rate()).min() {
+            return Some(rate as f64);
+        }
         let rows = self.rows().filter(|(case, _)| case.workload == workload && case.rate == 0);
-        let rows = rows.filter(|(_, row)| row.failure.is_none());
-        let rate = |round: &Round| Some(round.rate());
-        rows.filter_map(|(_, row)| Some(row.spread(rate)?.median())).reduce(f64::min)
+        rows.filter_map(|(_, row)| row.sustained_rate()).reduce(f64::min)
     }
 }
 

@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::results::{Case, Results, Round, Row};
-use super::{Session, Summary, create_folder, hardware, plan};
+use super::{Session, create_folder, hardware, plan};
 use crate::error::Error;
 use crate::interrupt;
 use crate::options::{CpuList, parse_cpus, parse_pair, parse_seconds};
-use crate::report::grouped;
+use crate::report::{Summary, grouped, table};
 
 /// A resource counts as the limit from this share of its capacity on.
 const LIMIT_SHARE: f64 = 0.8;
@@ -85,12 +85,6 @@ pub fn run(own: Arguments) -> Result<Summary, Error> {
     Ok(Summary { text, ..summary })
 }
 
-fn table(header: &[&str]) -> comfy_table::Table {
-    let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::ASCII_MARKDOWN).set_header(header);
-    table
-}
-
 fn megabytes(bytes: f64) -> String {
     grouped((bytes / 1e6).round() as u64)
 }
@@ -101,7 +95,7 @@ fn measure_hardware(
     cpus: &[usize],
     span: Duration,
 ) -> Result<(String, f64), Error> {
-    let mut table = table(&["without a broker", "MB/s"]);
+    let mut table = table(["without a broker", "MB/s"]);
     for dir in dirs.iter().filter(|_| dirs.len() > 1) {
         let rate = hardware::write_rate(std::slice::from_ref(dir), span)?;
         table.add_row([format!("writing to {}", dir.display()), megabytes(rate)]);
@@ -141,7 +135,7 @@ fn limit(shares: [Option<f64>; 3]) -> String {
 /// One workload's rate for each number of shards, as a table with bars.
 fn curve(case: &Case, shards: &[usize], disks: f64) -> String {
     let title = format!("{}: shards", case.workload);
-    let mut table = table(&[&title, "msg/s", "", "cores", "disks", "load", "limited by"]);
+    let mut table = table([&title, "msg/s", "", "cores", "disks", "load", "limited by"]);
     let best = case.rows.iter().flat_map(|row| &row.rounds).map(Round::rate).fold(1.0, f64::max);
     for (Row { rounds, failure, .. }, count) in case.rows.iter().zip(shards) {
         let Some(round) = rounds.first().filter(|_| failure.is_none()) else {

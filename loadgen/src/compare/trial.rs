@@ -38,7 +38,7 @@ pub fn check(arguments: &Arguments, all: &[Configuration]) -> Result<(), Error> 
 /// The options for each rate. One rate stands for all those of `--percent`.
 fn runs_of(arguments: &Arguments, configuration: &Configuration) -> Result<Vec<Options>, Error> {
     let mut rates = plan::rates(arguments);
-    rates.extend(arguments.percent.first().map(|_| Some("1")));
+    rates.extend(arguments.percentages().first().map(|_| Some("1")));
     rates.into_iter().map(|rate| configuration.options(rate)).collect()
 }
 

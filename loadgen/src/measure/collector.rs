@@ -10,8 +10,11 @@ use std::collections::BTreeMap;
 
 use super::hdr_log::HdrLog;
 use super::live::Live;
-use super::meter::Second;
+use super::meter::{Meter, Second, nanos};
 use crate::options::Options;
+
+/// A run that misses its goal still measures for this part of its time, to show by how much.
+const SHORTEST_RUN: f64 = 0.25;
 
 /// A second that a worker has closed.
 pub struct Closed {
@@ -50,6 +53,24 @@ impl<'a> Collector<'a> {
             warm_up: Second::default(),
             measured: Second::default(),
         }
+    }
+
+    /// Whether this is a run of a search that may end, because so many messages were late that the
+    /// rest cannot save its p99.
+    pub fn has_missed_goal(&self) -> bool {
+        let Options { search, producing, consuming, .. } = self.options;
+        let (Some(goal_ms), Some(seconds), 1..) =
+            (search.p99_goal, self.options.seconds(), producing.rate)
+        else {
+            return false;
+        };
+        let late = |Meter { latencies, .. }: &Meter| {
+            (latencies.len() - latencies.count_between(0, nanos(goal_ms / 1e3))) as f64
+        };
+        let late_for_group = late(&self.measured.end_to_end) / consuming.groups.max(1) as f64;
+        let allowed = 0.01 * seconds * producing.rate as f64;
+        self.reached.iter().all(|number| *number as f64 + 1.0 >= SHORTEST_RUN * seconds)
+            && late(&self.measured.produce).max(late_for_group) > allowed
     }
 
     /// Takes a second of one worker.

@@ -47,7 +47,7 @@ fn was_late(log: &str, report: &Report) -> bool {
         Some((end.min(report.counts.seconds) - start.max(0.0)).max(0.0))
     };
     let delays: Vec<f64> = entries(log, "late ").filter_map(seconds_within_run).collect();
-    let p99 = report.work.latency.map_or(0.0, |latency| latency.p99_us / 1e6);
+    let p99 = report.longest_latency().map_or(0.0, |latency| latency.p99_us / 1e6);
     delays.iter().any(|delay| *delay > DELAY_MAX * p99)
         || delays.iter().sum::<f64>() > DELAYS_MAX * report.counts.seconds
 }

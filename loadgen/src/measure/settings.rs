@@ -3,7 +3,7 @@
 //! Invariant: each value has one spelling, and an option that the run does not use is left out. So
 //! two runs with equal settings are the same experiment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::net::ToSocketAddrs;
 
@@ -12,6 +12,9 @@ use ringlog_wire::api::describe_configs::DescribeConfigsResourceResult;
 use crate::cluster::Cluster;
 use crate::options::{Acks, Consuming, Options, Producing};
 use crate::produce::payload::Payload;
+
+/// What separates the values of a setting that was not the same everywhere.
+pub const OR: &str = " or ";
 
 /// Values by their names. Most names are those of options or of Kafka's settings.
 #[derive(Clone, Debug, Default, PartialEq, serde::Deserialize, serde::Serialize)]
@@ -45,6 +48,16 @@ impl Settings {
         settings
     }
 
+    /// The settings of several runs. Each has all values that any of the runs had.
+    pub(crate) fn merge<'a>(runs: impl Iterator<Item = &'a Settings> + Clone) -> Settings {
+        let names = runs.clone().flat_map(|run| run.0.keys());
+        let merged = BTreeSet::from_iter(names).into_iter().map(|name| {
+            let values = runs.clone().flat_map(|run| run.get(name).unwrap_or("–").split(OR));
+            (name.clone(), any_of(values))
+        });
+        Settings(merged.collect())
+    }
+
     /// The value with this name.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
@@ -67,8 +80,8 @@ impl Settings {
         self.set("nodes", addresses.len());
         self.set("loopback", addresses.values().all(is_loopback));
         self.set("topics", cluster.topics.len());
-        self.set("partitions", cluster.topics[0].partitions.len());
-        self.set("replication-factor", cluster.topics[0].replicas);
+        self.set("partitions", any_of(cluster.topics.iter().map(|it| it.partitions.len())));
+        self.set("replication-factor", any_of(cluster.topics.iter().map(|it| it.replicas)));
     }
 
     fn add_producing(&mut self, producing: &Producing) {
@@ -108,6 +121,11 @@ impl Settings {
         self.set("max-wait-ms", consuming.max_wait_ms);
         self.set("isolation", format!("{:?}", consuming.isolation));
     }
+}
+
+/// Lists each of the values once.
+pub(crate) fn any_of(values: impl Iterator<Item = impl Ord + ToString>) -> String {
+    BTreeSet::from_iter(values).iter().map(ToString::to_string).collect::<Vec<_>>().join(OR)
 }
 
 fn lowercase(value: impl Debug) -> String {

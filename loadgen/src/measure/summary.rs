@@ -89,11 +89,12 @@ impl Report {
         };
         report.are_consumers_behind =
             report.has_slow_consumers(f64::from(options.consuming.max_wait_ms) / 1e3);
+        report.is_generator_saturated |= is_busy && report.are_consumers_behind;
         report.sustained_rate = Some(report.slowest_rate(options.consuming.groups, disk_seconds));
         report.warnings = report.doubts(options);
         let expected = options.messages.filter(|_| !options.has_producers()).unwrap_or(0);
         let unchecked = report.counts.unread + expected.saturating_sub(messages_total);
-        if unchecked > 0 && options.verify && !report.stopped {
+        if unchecked > 0 && options.verify && !shared.must_stop() {
             let failure = format!("{unchecked} messages were not read in time to be verified");
             report.counts.failure.get_or_insert(failure);
         }
@@ -128,7 +129,7 @@ impl Report {
 
     /// Whether the generator's own delay is a large part of the p99.
     pub(crate) fn is_generator_late(&self) -> bool {
-        let delays = self.own_delay.zip(self.work.latency);
+        let delays = self.own_delay.zip(self.longest_latency());
         delays.is_some_and(|(own, all)| own.p99_us > OWN_DELAY_MAX * all.p99_us)
     }
 

@@ -36,6 +36,11 @@ pub struct State {
     pub is_out_of_sync: bool,
     /// How long each Produce request takes. Requests do not wait for each other.
     pub delay: Duration,
+    /// How long each message takes. All messages wait in one queue, until `busy_until`.
+    pub service_time: Duration,
+    busy_until: Option<Instant>,
+    /// Whether the brokers have a setting of Ringlog.
+    pub is_ringlog: bool,
     /// When no Produce or Fetch is served, counted from the first Produce request.
     pub pause: Range<Duration>,
     /// The errors for the next batches, and those for the next commits of transactions.
@@ -260,9 +265,9 @@ fn directories(
 }
 
 /// The topic has one setting, which nothing changes.
-fn settings(_: &Broker, _: i16, _: describe_configs::DescribeConfigsRequest) -> impl Message {
+fn settings(node: &Broker, _: i16, _: describe_configs::DescribeConfigsRequest) -> impl Message {
     let configs = vec![describe_configs::DescribeConfigsResourceResult {
-        name: "flush.ms".into(),
+        name: if node.state().is_ringlog { "ringlog.durability" } else { "flush.ms" }.into(),
         value: Some("7".into()),
         ..Default::default()
     }];
@@ -322,6 +327,7 @@ fn produce(node: &Broker, version: i16, request: produce::ProduceRequest) -> imp
     let mut state = node.state();
     let is_transactional = request.transactional_id.is_some();
     state.versions.insert((produce::API.name, version));
+    let batches_before = state.batches.len();
     let mut responses = Vec::new();
     for topic in request.topic_data {
         state.widths.insert(topic.partition_data.len());
@@ -347,7 +353,12 @@ fn produce(node: &Broker, version: i16, request: produce::ProduceRequest) -> imp
         let topic_id = topic.topic_id;
         responses.push(produce::TopicProduceResponse { name, topic_id, partition_responses });
     }
+    let messages: u32 = state.batches[batches_before..].iter().sum();
+    let begins_at = state.busy_until.max(Some(Instant::now())).unwrap();
+    let ends_at = begins_at + state.service_time * messages;
+    state.busy_until = Some(ends_at);
     drop(state);
+    std::thread::sleep(ends_at - Instant::now());
     node.grown.notify_all();
     produce::ProduceResponse { responses, ..Default::default() }
 }

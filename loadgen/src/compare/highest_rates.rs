@@ -1,0 +1,111 @@
+//! Presents the searches of a comparison: each configuration's highest rate with and without the
+//! latency goal.
+
+use super::caveats::{Caveats, Kind};
+use super::figures::{Verdict, number};
+use super::results::{Results, SearchRow};
+use super::spread::ROUNDS_MIN;
+use crate::report::{grouped, table};
+use crate::search::{Miss, Search, SearchState};
+
+/// One configuration is better if all its runs met the goal at this multiple of the highest rate at
+/// which any run of the other did. That takes three levels of the search.
+const LEAD_MIN: f64 = 1.15;
+
+/// The search of the first configuration in the same workload, unless that is `row` itself.
+fn baseline<'a>(results: &'a Results, row: &SearchRow) -> Option<&'a SearchRow> {
+    results
+        .searches
+        .iter()
+        .find(|it| it.workload == row.workload)
+        .filter(|it| it.label != row.label)
+}
+
+/// How a configuration's highest rate compares with the first one's.
+pub fn verdict(results: &Results, row: &SearchRow) -> Verdict {
+    let Some(first) = baseline(results, row) else { return Verdict::Unjudged };
+    let has_result =
+        |it: &Search| matches!(it.state(), SearchState::Found(_) | SearchState::NoRate(_));
+    let leads = |one: &Search, other: &Search| {
+        let luckiest = other.highest_success_below(u64::MAX).unwrap_or(0);
+        one.rate().unwrap_or(0) as f64 > LEAD_MIN * luckiest as f64
+    };
+    let rows = results.full_load_of(first).zip(results.full_load_of(row));
+    let is_fair =
+        rows.is_some_and(|rows| !Caveats::of_settings(rows.into()).withheld.contains(&Kind::Rate));
+    if !is_fair || !has_result(&first.search) || !has_result(&row.search) {
+        Verdict::Withheld
+    } else if first.search.runs_needed.min(row.search.runs_needed) < ROUNDS_MIN {
+        Verdict::Unjudged
+    } else if leads(&row.search, &first.search) {
+        Verdict::Better
+    } else if leads(&first.search, &row.search) {
+        Verdict::Worse
+    } else {
+        Verdict::Noise
+    }
+}
+
+/// The result of one search, and how it compares, in whole sentences.
+pub fn conclusion(results: &Results, row: &SearchRow) -> String {
+    let statement = row.search.statement(&row.label);
+    let comparison = || {
+        let first = baseline(results, row)?;
+        let ratio = number(row.search.rate()? as f64 / first.search.rate()? as f64);
+        let doubt = match verdict(results, row) {
+            Verdict::Better | Verdict::Worse => String::new(),
+            Verdict::Noise | Verdict::Uncertain => ", which may be noise".into(),
+            Verdict::Unjudged => format!(", from fewer than {ROUNDS_MIN} rounds"),
+            Verdict::Withheld => ", but their messages differ".into(),
+        };
+        Some(format!(" It takes {ratio} times the rate of {}{doubt}.", first.label))
+    };
+    statement + &comparison().unwrap_or_default()
+}
+
+/// The sustained rate at full load, or what has limited most of its rounds.
+pub fn without_goal(results: &Results, row: &SearchRow) -> String {
+    let rounds = results.full_load_of(row).map_or(&[][..], |it| &it.rounds);
+    let limits: Vec<Miss> =
+        rounds.iter().filter_map(|round| Miss::outside_broker(&round.reports[0])).collect();
+    if 2 * limits.len() > rounds.len() {
+        return limits[0].to_string();
+    }
+    // A broker can do worse under overload than just below it.
+    grouped(row.search.full_load_rate.max(row.search.rate().unwrap_or(0)))
+}
+
+/// The highest rate under the goal, or why there is none.
+pub fn with_goal(search: &Search) -> String {
+    match search.state() {
+        SearchState::Found(rate) => grouped(rate),
+        SearchState::NoRate(_) => "no rate meets it".into(),
+        SearchState::Limited(miss) => miss.to_string(),
+        SearchState::Trying(_) | SearchState::OutOfTime => "unfinished".into(),
+        SearchState::Failed(_) => "failed".into(),
+    }
+}
+
+/// One table of all searches and their conclusions, as Markdown. It is empty without searches.
+pub fn overview(results: &Results) -> String {
+    if results.searches.is_empty() {
+        return String::new();
+    }
+    let mut table =
+        table(["workload", "configuration", "p99 goal", "msg/s with it", "msg/s without it"]);
+    let mut conclusions = String::new();
+    for row @ SearchRow { workload, label, search } in &results.searches {
+        let goal = format!("{} ms", search.goal_ms);
+        table.add_row([workload, label, &goal, &with_goal(search), &without_goal(results, row)]);
+        conclusions += &format!("- {workload}: {}\n", conclusion(results, row));
+    }
+    format!("{table}\n\n{conclusions}\n")
+}
+
+/// The runs of each search, as Markdown.
+pub fn details(results: &Results) -> String {
+    let table = |SearchRow { workload, label, search }: &SearchRow| {
+        format!("\n{}\n", search.table(&format!("{workload}, {label}: msg/s")))
+    };
+    results.searches.iter().map(table).collect()
+}

@@ -1,0 +1,322 @@
+//! `--p99-goal`: the search for the highest rate that meets a latency goal and can last.
+//!
+//! The search begins just below the rate of full load, moves in growing strides until it has both a
+//! rate that meets the goal and one that misses it, and then halves the gap. It comes from above
+//! because a miss is quick: such a run ends once too many of its messages have been late.
+//!
+//! Invariant: a rate that is found has met the goal in all its runs, and so has each lower rate
+//! that was tried. Only a miss that was not the broker's fault gets a second try.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::attempt::{Attempt, Miss};
+use crate::error::Error;
+use crate::interrupt;
+use crate::options::{Acks, Options};
+use crate::report::{Report, grouped};
+
+mod attempt;
+pub mod command;
+
+/// The options that a run of a search has by default. New topics need some seconds to settle.
+pub const DEFAULTS: [&str; 2] = ["--warmup=5", "--sync-disks"];
+/// The rates lie on a logarithmic scale with this many levels for each factor of 10. So two
+/// neighbours are about 6 % apart.
+const LEVELS_PER_DECADE: f64 = 40.0;
+/// The level of 100 messages a second. A lower rate has too few messages for a p99.
+const LEVEL_MIN: i32 = 80;
+/// The longest stride halves or doubles the rate.
+const STRIDE_MAX: i32 = 12;
+/// By default, a search may take as long as this many complete runs.
+const TIME_LIMIT_RUNS: f64 = 30.0;
+
+/// The messages per second at a level, with three significant digits.
+fn rate_at(level: i32) -> u64 {
+    let exact = 10_f64.powf(f64::from(level) / LEVELS_PER_DECADE);
+    let unit = 10_f64.powi(exact.log10() as i32 - 2);
+    ((exact / unit).round() * unit) as u64
+}
+
+fn level_of(rate: u64) -> i32 {
+    ((rate.max(1) as f64).log10() * LEVELS_PER_DECADE).round() as i32
+}
+
+/// Checks that a load suits a search.
+///
+/// # Errors
+/// [`Error::Usage`] names the option that does not.
+pub fn check(options: &Options) -> Result<(), Error> {
+    let conflict = if !options.has_producers() || options.producing.acks == Acks::None {
+        "needs producers with --acks 1 or all"
+    } else if options.messages.is_some() || options.consuming.backlog > 0 {
+        "needs a steady load, without --messages or --backlog"
+    } else if options.topics.topic.is_some() && !options.topics.append {
+        "makes many runs, so its --topic needs --append"
+    } else if options.hdr_log.is_some() {
+        "makes many runs, and --hdr-log holds one. Use `compare`"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Usage(format!("--p99-goal {conflict}")))
+}
+
+/// Where a search stands.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SearchState {
+    /// The next run has this rate.
+    Trying(u64),
+    /// This is the highest rate.
+    Found(u64),
+    /// Even the lowest rate has missed the goal.
+    NoRate(Miss),
+    /// The generator or the emulation has kept the search from going higher.
+    Limited(Miss),
+    /// Another run would exceed the time limit.
+    OutOfTime,
+    /// A run has failed with this message.
+    Failed(String),
+}
+
+/// A search, with the runs that it has made so far.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Search {
+    /// The highest p99 that is allowed, in milliseconds.
+    pub goal_ms: f64,
+    /// How often a rate has to meet the goal.
+    pub runs_needed: usize,
+    /// The messages per second that the broker has sustained at full load.
+    pub full_load_rate: u64,
+    /// The runs, in their order.
+    pub attempts: Vec<Attempt>,
+    /// The reasons to doubt the runs that met the goal.
+    pub warnings: BTreeSet<String>,
+    run_seconds: f64,
+    seconds_left: f64,
+    failure: Option<String>,
+}
+
+impl Search {
+    /// Begins a search with the goal and the time limit of `options`.
+    pub fn new(options: &Options, full_load_rate: u64, runs_needed: usize) -> Search {
+        let run_seconds = options.warmup + options.seconds().unwrap_or_default();
+        // Each run also creates and deletes its topics.
+        let default_limit = (TIME_LIMIT_RUNS * run_seconds).max(600.0);
+        Search {
+            goal_ms: options.search.p99_goal.unwrap_or_default(),
+            runs_needed,
+            full_load_rate,
+            run_seconds,
+            seconds_left: options.search.time_limit.unwrap_or(default_limit),
+            ..Search::default()
+        }
+    }
+
+    fn attempts_at(&self, rate: u64) -> impl Iterator<Item = &Attempt> {
+        self.attempts.iter().filter(move |attempt| attempt.rate == rate)
+    }
+
+    fn successes_at(&self, rate: u64) -> usize {
+        self.attempts_at(rate).filter(|attempt| attempt.miss.is_none()).count()
+    }
+
+    /// The lowest rate that is ruled out, with the reason of its last miss.
+    fn lowest_miss(&self) -> Option<(u64, Miss)> {
+        let misses = self.attempts.iter().rev().filter_map(|it| Some((it.rate, it.miss?)));
+        let counts = |(rate, miss): &(u64, Miss)| {
+            miss.is_of_broker() || self.attempts_at(*rate).count() > self.successes_at(*rate) + 1
+        };
+        misses.filter(counts).min_by_key(|(rate, _)| *rate)
+    }
+
+    /// The highest rate below `limit` that has met the goal in any run.
+    pub fn highest_success_below(&self, limit: u64) -> Option<u64> {
+        let successes = self.attempts.iter().filter(|it| it.miss.is_none() && it.rate < limit);
+        successes.map(|attempt| attempt.rate).max()
+    }
+
+    /// The highest rate that has met the goal and is not ruled out.
+    fn candidate(&self) -> Option<u64> {
+        self.highest_success_below(self.lowest_miss().map_or(u64::MAX, |(rate, _)| rate))
+    }
+
+    /// What the search does next, or how it has ended.
+    pub fn state(&self) -> SearchState {
+        if let Some(failure) = &self.failure {
+            return SearchState::Failed(failure.clone());
+        }
+        let start = level_of(self.full_load_rate);
+        let stride = |level: i32| (start - level).abs().clamp(1, STRIDE_MAX);
+        let low = self.candidate().map(level_of);
+        let high = self.lowest_miss().map(|(rate, miss)| (level_of(rate), miss));
+        let next = match (low, high) {
+            (None, None) => start - 2,
+            (Some(low), None) => low + stride(low),
+            (None, Some((high, _))) if high > LEVEL_MIN => high - stride(high),
+            (Some(low), Some((high, _))) if high - low > 1 => low.midpoint(high),
+            (Some(low), Some(_)) if self.successes_at(rate_at(low)) < self.runs_needed => low,
+            (_, Some((_, miss))) if !miss.is_of_broker() => return SearchState::Limited(miss),
+            (None, Some((_, miss))) => return SearchState::NoRate(miss),
+            (Some(low), Some(_)) => return SearchState::Found(rate_at(low)),
+        };
+        if self.seconds_left < self.run_seconds {
+            return SearchState::OutOfTime;
+        }
+        SearchState::Trying(rate_at(next.max(LEVEL_MIN)))
+    }
+
+    /// The highest rate, if it was found.
+    pub fn rate(&self) -> Option<u64> {
+        if let SearchState::Found(rate) = self.state() { Some(rate) } else { None }
+    }
+
+    /// Lets `run` make the next run with these `options`, and shows the progress under a `name`, if
+    /// there is one. Returns false if the search is over, or after Ctrl-C.
+    pub fn advance(
+        &mut self,
+        name: Option<&str>,
+        options: &Options,
+        run: impl FnOnce(Options) -> Result<Report, Error>,
+    ) -> bool {
+        let SearchState::Trying(rate) = self.state() else { return false };
+        if interrupt::was_asked() {
+            return false;
+        }
+        if let Some(name) = name {
+            let left = humantime::format_duration(Duration::from_secs(self.seconds_left as u64));
+            let number = self.attempts.len() + 1;
+            say!("{name}, run {number}: {} msg/s (at most {left} left)", grouped(rate));
+        }
+        let mut options = Options { json: true, ..options.clone() };
+        options.producing.rate = rate;
+        let began = Instant::now();
+        let result = run(options).and_then(Report::into_result);
+        self.seconds_left -= began.elapsed().as_secs_f64();
+        match result {
+            _ if interrupt::was_asked() => return false,
+            Err(error) => self.failure = Some(format!("at {} msg/s: {error}", grouped(rate))),
+            Ok(report) => {
+                let attempt = Attempt::of(&report, self.goal_ms);
+                if name.is_some() {
+                    say!("  {attempt}");
+                }
+                if attempt.miss.is_none() {
+                    self.note_warnings(report);
+                }
+                self.attempts.push(attempt);
+            }
+        }
+        true
+    }
+
+    fn note_warnings(&mut self, report: Report) {
+        if report.write_amplification.is_none() {
+            let text = "The brokers' disks were not seen, so a cache may hide a rate that cannot \
+                        last. Choose a --duration in which a run writes more than their memory.";
+            self.warnings.insert(text.into());
+        }
+        self.warnings.extend(report.warnings);
+    }
+
+    /// The result in whole sentences about this `subject`.
+    pub fn statement(&self, subject: &str) -> String {
+        let goal = format!("a p99 of at most {} ms", self.goal_ms);
+        let above = self
+            .lowest_miss()
+            .map_or(String::new(), |(rate, miss)| format!(" At {} msg/s, {miss}.", grouped(rate)));
+        let so_far = self.candidate().map_or(String::new(), |rate| {
+            let runs = format!("{} of the {} runs", self.successes_at(rate), self.runs_needed);
+            format!(" So far, {} msg/s has passed {runs} that it needs.", grouped(rate))
+        });
+        let search = format!("The search for the highest rate of {subject}");
+        match self.state() {
+            SearchState::Found(rate) => {
+                format!("With {goal}, {subject} sustains {} msg/s.{above}", grouped(rate))
+            }
+            SearchState::NoRate(_) => format!("No rate gives {subject} {goal}.{above}"),
+            SearchState::Limited(miss) => format!("{search} has no result, because {miss}."),
+            SearchState::Trying(_) => format!("{search} is unfinished.{so_far}{above}"),
+            SearchState::OutOfTime => format!("{search} reached --time-limit.{so_far}{above}"),
+            SearchState::Failed(failure) => format!("{search} failed {failure}"),
+        }
+    }
+
+    /// All runs by their rates, as a Markdown table with this `title`.
+    pub fn table(&self, title: &str) -> String {
+        let mut attempts: Vec<&Attempt> = self.attempts.iter().collect();
+        attempts.sort_by_key(|attempt| attempt.rate);
+        let mut table = crate::report::table([title].into_iter().chain(Attempt::COLUMNS));
+        table.add_rows(attempts.into_iter().map(Attempt::cells)).to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Searches a `broker` that gets the rate, and how often that was tried before. A run takes
+    /// a second.
+    fn search(full_load_rate: u64, broker: impl Fn(u64, usize) -> Option<Miss>) -> Search {
+        let mut search = Search {
+            goal_ms: 100.0,
+            runs_needed: 3,
+            full_load_rate,
+            run_seconds: 1.0,
+            seconds_left: 30.0,
+            ..Search::default()
+        };
+        while let SearchState::Trying(rate) = search.state() {
+            let miss = broker(rate, search.attempts_at(rate).count());
+            search.attempts.push(Attempt { rate, miss, ..Attempt::default() });
+            search.seconds_left -= 1.0;
+        }
+        search
+    }
+
+    #[test]
+    fn a_capacity_is_found_far_below_and_far_above_the_rate_of_full_load() {
+        for capacity in (0..150).map(|it| (100.0 * 1.08_f64.powi(it)) as u64) {
+            let search = search(200_000, |rate, _| (rate > capacity).then_some(Miss::Latency));
+            let found = search.rate().unwrap();
+            assert!((capacity * 93 / 100..=capacity).contains(&found), "{found} of {capacity}");
+            assert_eq!(search.successes_at(found), 3);
+        }
+    }
+
+    #[test]
+    fn a_rate_that_misses_the_goal_in_its_last_run_does_not_count() {
+        let limit = |tries| if tries < 2 { 1200 } else { 1000 };
+        let search = search(1500, |rate, tries| (rate > limit(tries)).then_some(Miss::Disks));
+        assert_eq!(
+            search.statement("it"),
+            "With a p99 of at most 100 ms, it sustains 1,000 msg/s. At 1,060 msg/s, unwritten \
+             data piled up."
+        );
+    }
+
+    #[test]
+    fn the_generator_and_the_emulation_get_a_second_try_and_then_leave_no_figure() {
+        for limit in [Miss::Generator, Miss::Emulation] {
+            let limited = search(5000, |rate, _| (rate > 1000).then_some(limit));
+            assert_eq!(limited.state(), SearchState::Limited(limit));
+            assert!(!limited.statement("it").contains("msg/s"));
+            let disturbed = search(5000, |rate, tries| match rate {
+                ..=1000 if tries > 0 => None,
+                1001..2000 if tries > 0 => Some(Miss::Latency),
+                _ => Some(limit),
+            });
+            assert_eq!(disturbed.rate(), Some(1000));
+        }
+    }
+
+    #[test]
+    fn a_search_ends_at_the_lowest_rate_and_at_its_time_limit() {
+        for full_load_rate in [0, 5_000_000] {
+            let search = search(full_load_rate, |_, _| Some(Miss::Latency));
+            assert_eq!(search.state(), SearchState::NoRate(Miss::Latency));
+        }
+        assert_eq!(search(1000, |_, _| None).state(), SearchState::OutOfTime);
+    }
+}

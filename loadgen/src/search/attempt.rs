@@ -1,0 +1,166 @@
+//! Judges one run of a search.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::report::{Report, grouped, time};
+
+/// The producers' queues count as growing if they end this many seconds above the median latency.
+/// In a run of 40 s, that reveals an overload of about 1 %, however generous the goal is.
+const QUEUE_GROWTH_SECONDS_MAX: f64 = 0.25;
+
+/// Why a rate does not count.
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Miss {
+    /// The p99 was above the goal.
+    Latency,
+    /// Messages piled up in the producers.
+    Producers,
+    /// The consumers fell behind.
+    Consumers,
+    /// The disks fell behind.
+    Disks,
+    /// One of those happened, but the generator may have caused it.
+    Generator,
+    /// One of those happened, but the emulated volume or network may have caused it.
+    Emulation,
+}
+
+impl Miss {
+    /// Whether the miss says something about the broker.
+    pub fn is_of_broker(self) -> bool {
+        !matches!(self, Miss::Generator | Miss::Emulation)
+    }
+
+    /// What may have limited a run, other than the broker.
+    pub fn outside_broker(report: &Report) -> Option<Miss> {
+        if report.is_generator_saturated || report.is_generator_late() {
+            Some(Miss::Generator)
+        } else {
+            report.is_emulation_late.then_some(Miss::Emulation)
+        }
+    }
+}
+
+impl fmt::Display for Miss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Miss::Latency => "the p99 was too high",
+            Miss::Producers => "messages piled up in the producers",
+            Miss::Consumers => "the consumers fell behind",
+            Miss::Disks => "unwritten data piled up",
+            Miss::Generator => "the generator was the limit",
+            Miss::Emulation => "the emulation was the limit",
+        })
+    }
+}
+
+/// One run of a search.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Attempt {
+    /// The messages per second that were asked for.
+    pub rate: u64,
+    /// How long the run has measured. One that could no longer meet the goal was cut short.
+    pub seconds: f64,
+    /// The median of [`Report::longest_latency`].
+    pub p50_ms: f64,
+    /// Its p99.
+    pub p99_ms: f64,
+    /// The mean size of a batch.
+    pub messages_per_batch: f64,
+    /// It is `None` if the rate has met the goal and can last.
+    pub miss: Option<Miss>,
+}
+
+impl Attempt {
+    /// The headings of the [cells](Attempt::cells) after the rate.
+    pub(super) const COLUMNS: [&str; 5] =
+        ["seconds", "messages in a batch", "p50", "p99", "result"];
+
+    /// Judges a successful run against a p99 of `goal_ms`.
+    pub fn of(report: &Report, goal_ms: f64) -> Attempt {
+        let latency = report.longest_latency();
+        let p50_ms = latency.map_or(0.0, |it| it.p50_us / 1e3);
+        let p99_ms = latency.map_or(0.0, |it| it.p99_us / 1e3);
+        let queue_seconds = report.counts.overdue as f64 / report.rate as f64;
+        let miss = if p99_ms > goal_ms || latency.is_none() {
+            Some(Miss::Latency)
+        } else if queue_seconds - p50_ms / 1e3 > QUEUE_GROWTH_SECONDS_MAX {
+            Some(Miss::Producers)
+        } else if report.are_consumers_behind {
+            Some(Miss::Consumers)
+        } else {
+            None
+        };
+        let miss = match miss {
+            // A late generator cannot overload a disk.
+            _ if report.are_disks_behind && !report.is_emulation_late => Some(Miss::Disks),
+            _ if report.are_disks_behind => Some(Miss::Emulation),
+            miss => miss.map(|miss| Miss::outside_broker(report).unwrap_or(miss)),
+        };
+        Attempt {
+            rate: report.rate,
+            seconds: report.work.duration,
+            p50_ms,
+            p99_ms,
+            messages_per_batch: report.work.messages as f64 / report.work.batches.max(1) as f64,
+            miss,
+        }
+    }
+
+    fn result(&self) -> String {
+        self.miss.map_or("the goal was met".into(), |miss| miss.to_string())
+    }
+
+    pub(super) fn cells(&self) -> [String; 6] {
+        [
+            grouped(self.rate),
+            format!("{:.0}", self.seconds),
+            format!("{:.1}", self.messages_per_batch),
+            time(self.p50_ms * 1e3),
+            time(self.p99_ms * 1e3),
+            self.result(),
+        ]
+    }
+}
+
+impl fmt::Display for Attempt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [_, seconds, _, p50, p99, result] = self.cells();
+        write!(f, "p50 {p50}, p99 {p99} after {seconds} s: {result}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::measure::meter::{MILLISECOND, histogram};
+    use crate::report::Latency;
+
+    fn latency(milliseconds: u64) -> Option<Latency> {
+        let mut latencies = histogram();
+        latencies.record(milliseconds * MILLISECOND).unwrap();
+        Latency::of(&latencies)
+    }
+
+    #[test]
+    fn a_rate_counts_only_if_it_is_quick_and_can_last() {
+        let miss = |milliseconds, change: fn(&mut Report)| {
+            let mut report = Report { rate: 1000, ..Report::default() };
+            report.work.latency = latency(milliseconds);
+            change(&mut report);
+            Attempt::of(&report, 1000.0).miss
+        };
+        assert_eq!(miss(900, |it| it.counts.overdue = 900), None);
+        assert_eq!(miss(400, |it| it.counts.overdue = 800), Some(Miss::Producers));
+        assert_eq!(miss(1100, |it| it.own_delay = latency(50)), Some(Miss::Latency));
+        assert_eq!(miss(9, |it| it.end_to_end_latency = latency(1100)), Some(Miss::Latency));
+        assert_eq!(miss(9, |it| it.are_consumers_behind = true), Some(Miss::Consumers));
+        assert_eq!(miss(9, |it| it.are_disks_behind = true), Some(Miss::Disks));
+        assert_eq!(miss(900, |it| it.own_delay = latency(800)), None);
+        assert_eq!(miss(1100, |it| it.own_delay = latency(800)), Some(Miss::Generator));
+        assert_eq!(miss(1100, |it| it.is_emulation_late = true), Some(Miss::Emulation));
+    }
+}

@@ -1,0 +1,57 @@
+//! `run --p99-goal`: one search on a running broker.
+
+use serde_json::json;
+
+use super::{Miss, Search, SearchState};
+use crate::error::Error;
+use crate::options::Options;
+use crate::report::{Status, Summary, grouped};
+
+/// How often a rate has to meet the goal. `compare` takes its `--rounds` instead.
+const RUNS_NEEDED: usize = 3;
+
+/// Makes a run at full load, and then the search.
+///
+/// # Errors
+/// The options do not suit a search, or the first run has failed.
+pub fn run(options: &Options) -> Result<Summary, Error> {
+    super::check(options)?;
+    let mut full_load = Options { json: true, ..options.clone() };
+    full_load.producing.rate = 0;
+    let name = (!options.json).then_some("search");
+    if name.is_some() {
+        say!("search: full load for {} s", options.warmup + options.seconds().unwrap_or_default());
+    }
+    let report = crate::run::run(&full_load)?.into_result()?;
+    let mut search = Search::new(options, report.sustained_rate() as u64, RUNS_NEEDED);
+    while search.advance(name, options, |options| crate::run::run(&options)) {}
+
+    let status = match search.state() {
+        SearchState::Found(_) => Status::Success,
+        SearchState::Failed(_) => Status::Failed,
+        SearchState::Trying(_)
+        | SearchState::NoRate(_)
+        | SearchState::Limited(_)
+        | SearchState::OutOfTime => Status::Missed,
+    };
+    let statement = search.statement("the broker");
+    if options.json {
+        let result = json!({
+            "highest_rate": search.rate(),
+            "statement": statement,
+            "attempts": search.attempts,
+            "warnings": search.warnings,
+            "full_load": report,
+        });
+        return Ok(Summary { text: result.to_string(), status });
+    }
+    let without_goal = match Miss::outside_broker(&report) {
+        _ if report.stopped => "the run was stopped early".into(),
+        Some(miss) => miss.to_string(),
+        None => format!("the broker sustains {} msg/s", grouped(search.full_load_rate)),
+    };
+    let mut text = format!("{}\n\n{}\n\n", report.setup, search.table("msg/s"));
+    text.extend(search.warnings.iter().map(|warning| format!("warning: {warning}\n")));
+    text += &format!("At full load, {without_goal}.\n{statement}");
+    Ok(Summary { text, status })
+}
