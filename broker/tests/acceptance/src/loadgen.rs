@@ -98,7 +98,9 @@ fn compare(place: &Place) -> Result<(), Failure> {
         ("--vary shards=1,9999", false, "needs as many CPUs"),
         ("--vary sharts=1,2", false, "unexpected argument '--sharts'"),
     ] {
-        let line = format!("compare bulk --rounds 1 --rate 1k --duration 1s {options}");
+        let line = format!(
+            "compare bulk --rounds 1 --rate 1k --duration 1s --with partitions=4 {options}"
+        );
         let (was_good, text) =
             process::everything_of(loadgen(place, &line).current_dir(folder.path()))?;
         require(was_good == is_good && text.contains(expected), format!("{line}:\n{text}"))?;
@@ -117,7 +119,7 @@ fn self_test(place: &Place) -> Result<(), Failure> {
     let folder = TemporaryFolder::new(place.work(), "self-test")?;
     let disks = ["a", "b"].map(|name| folder.path().join(name));
     disks.iter().try_for_each(std::fs::create_dir)?;
-    let line = "self-test single --duration 1 --data-dir a,b";
+    let line = "self-test single --duration 1 --data-dir a,b --with fixed-batches=true";
     let (is_good, text) = process::everything_of(loadgen(place, line).current_dir(folder.path()))?;
     require(is_good && text.contains("writing to b") && text.contains("| ####"), text)?;
     let is_empty = |disk: &std::path::PathBuf| disk.read_dir().is_ok_and(|it| it.count() == 0);
