@@ -1,25 +1,32 @@
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Map;
 import java.util.Random;
 import java.util.concurrent.locks.LockSupport;
+import java.util.function.DoubleSupplier;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.Metric;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.metrics.Metrics;
+import org.apache.kafka.common.metrics.stats.CumulativeCount;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
  * The workload `sticky` or `keyed` with Kafka's own clients and their defaults, for `cargo acceptance loadgen --java`.
  * The arguments are the broker, the workload (which is also the topic), the producers, the rate, and the seconds of
- * the warm-up and of the measurement.
+ * the warm-up and of the measurement. Messages arrive at random times, and latency counts from when they were due.
+ * The output is a JSON object with the field names of the load generator's report.
  */
 public class FixedRate {
     public static void main(String[] arguments) throws Exception {
-        Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0], "auto.offset.reset", "earliest");
+        Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0]);
         String topic = arguments[1];
         int rate = Integer.parseInt(arguments[3]);
         int unmeasured = rate * Integer.parseInt(arguments[4]);
@@ -28,6 +35,8 @@ public class FixedRate {
             .mapToObj(it -> new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer())).toList();
         var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
         consumer.assign(consumer.partitionsFor(topic).stream().map(it -> new TopicPartition(topic, it.partition())).toList());
+        // The consumer has to find the end of the topic before the first message is sent.
+        consumer.assignment().forEach(consumer::position);
 
         long[] acknowledged = new long[total], arrived = new long[total];
         Thread reader = new Thread(() -> {
@@ -39,29 +48,63 @@ public class FixedRate {
                 }
             }
         });
+        reader.setDaemon(true);
         reader.start();
 
+        DoubleSupplier batches = counter(producers, "batch-size"), requests = counter(producers, "records-per-request");
+        DoubleSupplier cpu = () -> ProcessHandle.current().info().totalCpuDuration().orElseThrow().toMillis() / 1e3;
+        double batchesBefore = 0, requestsBefore = 0, cpuBefore = 0;
         var random = new Random();
-        long start = System.nanoTime();
+        long previous = System.nanoTime();
         for (int next = 0; next < total; next++) {
             int number = next;
-            long due = start + number * 1_000_000_000L / rate;
+            // Exponential gaps and a random choice of the producer give each producer Poisson arrivals.
+            long due = previous + (long) (random.nextExponential() * 1e9 / rate);
+            var producer = producers.get(random.nextInt(producers.size()));
+            previous = due;
             while (System.nanoTime() < due) LockSupport.parkNanos(due - System.nanoTime());
-            if (number == unmeasured) System.out.println("The warm-up is over.");
+            // The first reading loads classes, which must not delay a measured message.
+            if (number == 0 || number == unmeasured) {
+                batchesBefore = batches.getAsDouble();
+                requestsBefore = requests.getAsDouble();
+                cpuBefore = cpu.getAsDouble();
+            }
             byte[] key = topic.equals("keyed") ? Integer.toString(random.nextInt(1_000_000)).getBytes() : null;
             byte[] value = ByteBuffer.allocate(1000).putInt(number).putLong(due).array();
-            producers.get(number % producers.size()).send(new ProducerRecord<>(topic, key, value),
-                (result, error) -> acknowledged[number] = System.nanoTime() - due);
+            producer.send(new ProducerRecord<>(topic, key, value), (result, error) -> {
+                acknowledged[number] = System.nanoTime() - due;
+                if (error != null) {
+                    error.printStackTrace();
+                    System.exit(1);
+                }
+            });
         }
         reader.join();
+        double cpuSeconds = cpu.getAsDouble() - cpuBefore;
         producers.forEach(KafkaProducer::close);
-        print("ack", Arrays.copyOfRange(acknowledged, unmeasured, total));
-        print("end-to-end", Arrays.copyOfRange(arrived, unmeasured, total));
+        System.out.printf("""
+            {"messages": %s, "batches": %s, "requests": %s, "own_cpu_seconds": %s, "latency": %s, "end_to_end_latency": %s}
+            """, total - unmeasured, batches.getAsDouble() - batchesBefore, requests.getAsDouble() - requestsBefore,
+            cpuSeconds, percentiles(acknowledged, unmeasured), percentiles(arrived, unmeasured));
     }
 
-    static void print(String name, long[] nanos) {
-        Arrays.sort(nanos);
-        Object[] millis = IntStream.of(500, 900, 990, 999).mapToObj(it -> nanos[nanos.length / 1000 * it] / 1e6).toArray();
-        System.out.printf("Java's " + name + " latency: p50 %.2f ms  p90 %.2f ms  p99 %.2f ms  p99.9 %.2f ms%n", millis);
+    /** Counts the samples of a sensor of all producers. Their public averages would include the warm-up. */
+    static DoubleSupplier counter(List<KafkaProducer<byte[], byte[]>> producers, String sensor) throws Exception {
+        var field = KafkaProducer.class.getDeclaredField("metrics");
+        field.setAccessible(true);
+        var counts = new ArrayList<Metric>();
+        for (var producer : producers) {
+            var metrics = (Metrics) field.get(producer);
+            var name = metrics.metricName(sensor, "samples");
+            metrics.getSensor(sensor).add(name, new CumulativeCount());
+            counts.add(metrics.metric(name));
+        }
+        return () -> counts.stream().mapToDouble(it -> (double) it.metricValue()).sum();
+    }
+
+    static String percentiles(long[] nanos, int unmeasured) {
+        long[] sorted = Arrays.stream(nanos).skip(unmeasured).sorted().toArray();
+        long p50 = sorted[sorted.length / 2], p99 = sorted[sorted.length / 100 * 99];
+        return "{\"p50_us\": %s, \"p99_us\": %s}".formatted(p50 / 1000, p99 / 1000);
     }
 }

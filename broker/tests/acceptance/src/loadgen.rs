@@ -1,28 +1,21 @@
 //! `cargo acceptance loadgen`: checks the load generator against real nodes, and beside Kafka's
 //! Java clients.
 
-use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
 
-use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::Running;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::metrics::Page;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{self, LOAD_CPU, SERVER_CPU, Subprocess};
-use ringlog_testkit::{Failure, TemporaryFolder, eventually, free_ports};
+use ringlog_testkit::process;
+use ringlog_testkit::{Failure, TemporaryFolder, eventually};
 
-use crate::broker::{self, Setup};
 use crate::cluster::harness::{Cluster, Kind, Options, Quorum, Topology, require, words};
-use crate::connection::Connection;
 use crate::promises::Promises;
 
+mod java;
+
 const MESSAGES: &str = "kafka_server_brokertopicmetrics_messagesin_total";
-/// The seconds in which the JVM compiles the clients.
-const JAVA_WARM_UP: u64 = 30;
-/// The seconds for which each side is measured.
-const SECONDS: u64 = 10;
 
 /// The options of `cargo acceptance loadgen`.
 #[derive(clap::Args)]
@@ -30,16 +23,16 @@ pub struct Arguments {
     /// Only compare with Kafka's Java clients, which needs a quiet machine
     #[arg(long)]
     java: bool,
+    /// Leave out the comparison without keys
+    #[arg(long, requires = "java")]
+    only_keyed: bool,
 }
 
 /// Runs the suite.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let mut promises = Promises::default();
     if arguments.java {
-        // With the workloads' own 16 and 50 producers, Java's threads queue for their one core.
-        // Their requests then grow, which says nothing about the rules of batching.
-        beside_java(place, "sticky", 4, 8_000, &mut promises)?;
-        beside_java(place, "keyed", 4, 4_000, &mut promises)?;
+        java::run(place, arguments.only_keyed, &mut promises)?;
     } else {
         failover(place, &mut promises)?;
         compare(place)?;
@@ -124,64 +117,4 @@ fn self_test(place: &Place) -> Result<(), Failure> {
     require(is_good && text.contains("writing to b") && text.contains("| ####"), text)?;
     let is_empty = |disk: &std::path::PathBuf| disk.read_dir().is_ok_and(|it| it.count() == 0);
     require(disks.iter().all(is_empty), "the self-test has left files behind")
-}
-
-/// Runs `load`, and returns how many messages the broker has seen per request and per batch.
-fn sizes<T>(
-    page: SocketAddr,
-    load: impl FnOnce() -> Result<T, Failure>,
-) -> Result<([f64; 2], T), Failure> {
-    let before = Page::scrape(page)?;
-    let result = load()?;
-    let after = Page::scrape(page)?;
-    let grown = |count: &dyn Fn(&Page) -> f64| count(&after) - count(&before);
-    let requests = "kafka_network_requestmetrics_requests_total";
-    let requests = grown(&|page| page.sum(requests, &[("request", "Produce")]));
-    // The series without a label counts all topics, also those that have been deleted.
-    let of_all_topics = |name| grown(&|page| page.get(name, &[]).unwrap_or(0.0));
-    let batches = of_all_topics("kafka_server_brokertopicmetrics_totalproducerequests_total");
-    Ok(([requests, batches].map(|count| of_all_topics(MESSAGES) / count), result))
-}
-
-fn beside_java(
-    place: &Place,
-    workload: &'static str,
-    producers: u32,
-    rate: u32,
-    promises: &mut Promises,
-) -> Result<(), Failure> {
-    promises.part = workload;
-    let folder = TemporaryFolder::new(place.work(), "java")?;
-    let page = free_ports(1);
-    let setup = Setup::new(place, broker::Kind::Ringlog { shards: 1 }, folder.path());
-    let arguments = &["--http-listen", &page.to_string()];
-    let server = Setup { cpus: SERVER_CPU, arguments, ..setup }.start()?;
-    let address = server.address;
-    Connection::open(address)?.create(workload, 100, "")?;
-    let source = place.root().join("broker/tests/clients/FixedRate.java");
-    let mut command = process::tethered(&LOAD_CPU.to_string());
-    command.args(["java", "-Xmn1g", "-cp", &Kafka::fetch(place)?.class_path()]).arg(source);
-    command
-        .args(words(&format!("{address} {workload} {producers} {rate} {JAVA_WARM_UP} {SECONDS}")));
-    let [output, log] = ["java.out", "java.log"].map(|name| folder.path().join(name));
-    let mut java = Subprocess::spawn("Java", &mut command, &output, &log)?;
-    java.wait_for(Duration::from_millis(50), || {
-        require(std::fs::read_to_string(&output)?.contains("The warm-up is over"), "not warm")
-    })?;
-    let (theirs, text) = sizes(page, || java.finish(Duration::from_secs(120)))?;
-    let line = format!(
-        "run {workload} --bootstrap {address} --producers {producers} --rate {rate} --groups 1 \
-         --commit-ms 0 --warmup 1 --duration {SECONDS} --cpus {LOAD_CPU}"
-    );
-    let (ours, report) = sizes(page, || process::output_of(&mut loadgen(place, &line)))?;
-    for (unit, ours, theirs) in [("request", ours[0], theirs[0]), ("batch", ours[1], theirs[1])] {
-        let found = format!("{ours:.2}, and Java {theirs:.2}");
-        let is_near = (ours / theirs - 1.0).abs() <= 0.25;
-        promises.row(&format!("messages per {unit}"), found, "within 25 %".into(), is_near);
-    }
-    let latencies = text.lines().chain(report.lines()).filter_map(|it| it.split_once(" latency: "));
-    for (what, found) in latencies {
-        promises.note(what, found.into());
-    }
-    server.stop()
 }
