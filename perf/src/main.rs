@@ -5,6 +5,8 @@
 // This lint keeps clocks and I/O out of the broker's state machines. A benchmark needs real ones.
 #![allow(clippy::disallowed_methods)]
 
+mod emulation;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -34,8 +36,10 @@ const KAFKA_SETTINGS: [&str; 2] =
 
 /// Compares Ringlog with Apache Kafka. It needs Java and Maven.
 #[derive(Parser)]
-#[command(name = "cargo perf")]
+#[command(name = "cargo perf", args_conflicts_with_subcommands = true)]
 struct Arguments {
+    #[command(subcommand)]
+    subcommand: Option<Subcommand>,
     /// Folder for data directories [default: target/perf]
     #[arg(long)]
     work: Option<PathBuf>,
@@ -59,6 +63,12 @@ struct Arguments {
     /// Further options of `ringlog-loadgen compare`
     #[arg(last = true)]
     options: Vec<String>,
+}
+
+#[derive(clap::Subcommand)]
+enum Subcommand {
+    /// Runs a command with an emulated cloud volume or network delay. It needs root
+    Emulate(emulation::EmulateArguments),
 }
 
 /// Workloads that follow each other and need the same cluster. Each part has its own Kafka, so
@@ -135,7 +145,12 @@ fn compare(arguments: &Arguments) -> Result<ExitCode, Failure> {
 }
 
 fn main() -> ExitCode {
-    compare(&Arguments::parse()).unwrap_or_else(|failure| {
+    let arguments = Arguments::parse();
+    let result = match &arguments.subcommand {
+        Some(Subcommand::Emulate(arguments)) => arguments.run(),
+        None => compare(&arguments),
+    };
+    result.unwrap_or_else(|failure| {
         eprintln!("perf: {failure}");
         ExitCode::FAILURE
     })
