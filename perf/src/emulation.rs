@@ -146,10 +146,11 @@ fn sleep_until(time: Instant) {
     thread::sleep(time.saturating_duration_since(Instant::now()));
 }
 
-/// The median, or zero without samples.
-fn median(mut samples: Vec<Duration>) -> Duration {
+/// Sums up a calibration, or returns zero without samples. On a busy machine, the median would
+/// overstate the overhead, and the emulation would later be faster than its settings.
+fn lowest_decile(mut samples: Vec<Duration>) -> Duration {
     samples.sort();
-    samples.get(samples.len() / 2).copied().unwrap_or_default()
+    samples.get(samples.len() / 10).copied().unwrap_or_default()
 }
 
 fn milliseconds(time: Duration) -> f64 {

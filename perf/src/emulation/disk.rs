@@ -16,7 +16,7 @@ use ringlog_testkit::Failure;
 use super::backing::BackingFile;
 use super::budget::Budget;
 use super::log::EmulationLog;
-use super::{median, sleep_until, spawn_real_time};
+use super::{lowest_decile, sleep_until, spawn_real_time};
 
 /// How many requests the volume serves at once.
 const QUEUE_DEPTH: u16 = 32;
@@ -47,7 +47,7 @@ impl Pacer {
     /// From now on, replies are earlier by the measured overhead.
     pub fn finish_calibration(&mut self) {
         if let Overhead::Measuring { gaps, .. } = &mut self.overhead {
-            self.overhead = Overhead::Known(median(std::mem::take(gaps)));
+            self.overhead = Overhead::Known(lowest_decile(std::mem::take(gaps)));
         }
     }
 
@@ -168,11 +168,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_overhead_is_taken_off_the_latency() {
+    fn the_undisturbed_overhead_is_taken_off_the_latency() {
         let mut now = Instant::now();
         let budget = Budget::new(now, 131_000_000, 3000);
         let mut pacer = Pacer::new(now, budget, Duration::from_millis(1));
-        for gap in [9000, 190, 200, 210, 200] {
+        for gap in [9000, 700, 200, 800, 210] {
             now = pacer.schedule(now + Duration::from_micros(gap), 4096);
         }
         pacer.finish_calibration();

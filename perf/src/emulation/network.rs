@@ -16,7 +16,7 @@ use ringlog_testkit::process::run;
 use tun_rs::{DeviceBuilder, SyncDevice};
 
 use super::log::EmulationLog;
-use super::{CALIBRATION_TIME, median, milliseconds, sleep_until, spawn_real_time};
+use super::{CALIBRATION_TIME, lowest_decile, milliseconds, sleep_until, spawn_real_time};
 
 const DEVICE: &str = "delay";
 /// The largest packet, in bytes. The relay's cost depends on the number of packets.
@@ -79,7 +79,7 @@ fn route_through_device() -> Result<(), Failure> {
     ip("rule delete priority 0")
 }
 
-/// The median time that a packet takes from socket to socket.
+/// The time that an undisturbed packet takes from socket to socket.
 fn measure_delay() -> Result<Duration, Failure> {
     let socket = UdpSocket::bind("127.0.0.1:0")?;
     socket.connect(socket.local_addr()?)?;
@@ -92,7 +92,7 @@ fn measure_delay() -> Result<Duration, Failure> {
         socket.recv(&mut [0]).map_err(|error| format!("cannot calibrate the network: {error}"))?;
         samples.push(sent.elapsed());
     }
-    Ok(median(samples))
+    Ok(lowest_decile(samples))
 }
 
 struct Packet {

@@ -111,15 +111,17 @@ impl Volume {
         let now = Instant::now();
         let budget = Budget::new(now, options.bandwidth, options.iops);
         let pacer = Arc::new(Mutex::new(Pacer::new(now, budget, options.latency)));
+        let size_bytes = file.metadata()?.len();
         let disk = ThrottledDisk {
-            size_bytes: file.metadata()?.len(),
+            size_bytes,
             backing: Arc::new(BackingFile::new(file, WRITE_BEHIND_BYTES)),
             pacer: Arc::clone(&pacer),
             log: Arc::clone(log),
         };
         let device = attach_privately(disk, &folder)?;
         let reads = CALIBRATION_TIME.div_duration_f64(options.latency).clamp(10.0, 1000.0);
-        device.read_blocks(reads as u32)?;
+        // `mkfs` leaves a hole there, so that the real disk takes no part.
+        device.read_blocks(size_bytes / 3, reads as u32)?;
         pacer.lock().unwrap().finish_calibration();
 
         log.append(&format!(
@@ -204,11 +206,13 @@ impl LoopDevice {
         Ok(device)
     }
 
-    /// Reads blocks of 4 KiB, one at a time.
-    fn read_blocks(&self, count: u32) -> Result<(), Failure> {
-        let input = format!("if={}", self.path);
-        let count = format!("count={count}");
-        run("dd", [&input, &count, "bs=4096", "iflag=direct", "of=/dev/null"]).map(drop)
+    /// Reads blocks of 4 KiB from a byte offset, one at a time and with real-time priority.
+    fn read_blocks(&self, offset: u64, count: u32) -> Result<(), Failure> {
+        let mut command = Command::new("chrt");
+        command.args(["--fifo", "1", "dd", "bs=4096", "iflag=direct", "of=/dev/null"]);
+        command.arg(format!("if={}", self.path));
+        command.args([format!("skip={}", offset / 4096), format!("count={count}")]);
+        output_of(&mut command).map(drop)
     }
 }
 
