@@ -1,5 +1,5 @@
 //! `cargo perf`: builds Ringlog, starts Apache Kafka, and lets `ringlog-loadgen compare` measure
-//! both on one core each. Without arguments, it measures the table of the README.
+//! both on one core each. `cargo perf emulate` adds a cloud volume and a network with delay.
 
 #![forbid(unsafe_code)]
 // This lint keeps clocks and I/O out of the broker's state machines. A benchmark needs real ones.
@@ -14,15 +14,12 @@ use clap::Parser;
 use ringlog_loadgen::compare::create_folder;
 use ringlog_loadgen::compare::tls::Tls;
 use ringlog_loadgen::options::parse_seconds;
+use ringlog_loadgen::report::Status;
 use ringlog_loadgen::{interrupt, workload};
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU};
 use ringlog_testkit::{Failure, TemporaryFolder, free_ports};
-
-/// The workloads of the README's table.
-const WORKLOADS: [&str; 10] =
-    ["production", "sticky", "keyed", "wide", "single", "lz4", "zstd", "bulk", "fanout", "replay"];
 
 /// The shortest warm-up of one Kafka node, in seconds. After 60 s, its rate still rises.
 const PREWARM_NODE: f64 = 120.0;
@@ -57,8 +54,14 @@ struct Arguments {
     /// [default: the workload's replication factor, or 1]
     #[arg(long, value_parser = clap::value_parser!(i16).range(1..=5))]
     nodes: Option<i16>,
+    /// Search for the highest rate with this p99, in each workload that writes and has no rate
+    #[arg(long, value_name = "MILLISECONDS", default_value = "100ms")]
+    p99_goal: String,
+    /// Only run at full load, or at the rates that the further options give
+    #[arg(long, conflicts_with = "p99_goal")]
+    no_search: bool,
     /// The workloads
-    #[arg(default_values = WORKLOADS)]
+    #[arg(default_values = ["keyed", "sticky"])]
     workloads: Vec<String>,
     /// Further options of `ringlog-loadgen compare`
     #[arg(last = true)]
@@ -76,7 +79,12 @@ enum Subcommand {
 struct Part<'a> {
     nodes: i16,
     has_tls: bool,
-    workloads: Vec<&'a str>,
+    workloads: Vec<Workload<'a>>,
+}
+
+struct Workload<'a> {
+    name: &'a str,
+    is_searched: bool,
 }
 
 fn parts(arguments: &Arguments) -> Result<Vec<Part<'_>>, Failure> {
@@ -85,11 +93,14 @@ fn parts(arguments: &Arguments) -> Result<Vec<Part<'_>>, Failure> {
         let options = workload::resolve(&[], std::slice::from_ref(name))?;
         let nodes = arguments.nodes.or(options.topics.replication_factor).unwrap_or(1);
         let has_tls = options.tls == Some(true);
+        let is_searched =
+            !arguments.no_search && options.has_producers() && options.producing.rate == 0;
+        let workload = Workload { name, is_searched };
         match parts.last_mut() {
             Some(last) if last.nodes == nodes && last.has_tls == has_tls => {
-                last.workloads.push(name)
+                last.workloads.push(workload)
             }
-            _ => parts.push(Part { nodes, has_tls, workloads: vec![name] }),
+            _ => parts.push(Part { nodes, has_tls, workloads: vec![workload] }),
         }
     }
     Ok(parts)
@@ -109,24 +120,43 @@ fn measure(
     let ports: Vec<u16> = (0..part.nodes).map(|_| free_ports(2).port()).collect();
     let kafka = Kafka::fetch(place)?.start_cluster(folder.path(), &ports, SERVER_CPU, &settings)?;
 
-    let mut command = Command::new(place.binaries().join("ringlog-loadgen"));
-    command.arg("compare").args(&part.workloads).arg("--data-dir").arg(folder.path());
-    command.arg("--output").arg(output);
-    if output.read_dir()?.next().is_some() {
-        command.arg("--extend");
+    for workload in part.workloads.iter().take_while(|_| !interrupt::was_asked()) {
+        let mut command = Command::new(place.binaries().join("ringlog-loadgen"));
+        command.args(["compare", workload.name, "--data-dir"]).arg(folder.path());
+        command.arg("--output").arg(output);
+        if output.read_dir()?.next().is_some() {
+            command.arg("--extend");
+        }
+        match &tls {
+            Some(tls) => command.env("RINGLOG_COMMAND_CONFIG", &tls.client_file),
+            None => command.env_remove("RINGLOG_COMMAND_CONFIG"),
+        };
+        command.arg(format!("--vary=broker=Kafka@{},Ringlog@ringlog", kafka[0].address));
+        let status = command.args(options_of(arguments, part, workload)).status()?;
+        // That no rate meets the goal is a result too.
+        if !status.success() && status.code() != Some(Status::Missed as i32) {
+            return Ok(false);
+        }
     }
-    match &tls {
-        Some(tls) => command.env("RINGLOG_COMMAND_CONFIG", &tls.client_file),
-        None => command.env_remove("RINGLOG_COMMAND_CONFIG"),
-    };
-    command.arg(format!("--vary=broker=Kafka@{},Ringlog@ringlog", kafka[0].address));
-    if let Some(nodes) = arguments.nodes {
-        command.args([format!("--nodes={nodes}"), format!("--with=replication-factor={nodes}")]);
-    }
-    command.args([format!("--broker-cpus={SERVER_CPU}"), format!("--load-cpus={LOAD_CPU}")]);
+    Ok(true)
+}
+
+/// The options of `compare` that say how a workload is measured.
+fn options_of(arguments: &Arguments, part: &Part<'_>, workload: &Workload<'_>) -> Vec<String> {
     let prewarm = if part.nodes == 1 { PREWARM_NODE } else { PREWARM_CLUSTER };
-    command.arg(format!("--prewarm={}", arguments.prewarm.unwrap_or(prewarm)));
-    Ok(command.args(&arguments.options).status()?.success())
+    let mut options = vec![
+        format!("--broker-cpus={SERVER_CPU}"),
+        format!("--load-cpus={LOAD_CPU}"),
+        format!("--prewarm={}", arguments.prewarm.unwrap_or(prewarm)),
+    ];
+    if let Some(nodes) = arguments.nodes {
+        options.extend([format!("--nodes={nodes}"), format!("--with=replication-factor={nodes}")]);
+    }
+    if workload.is_searched {
+        options.push(format!("--p99-goal={}", arguments.p99_goal));
+    }
+    options.extend_from_slice(&arguments.options);
+    options
 }
 
 fn compare(arguments: &Arguments) -> Result<ExitCode, Failure> {
