@@ -219,15 +219,16 @@ impl<'a> Session<'a> {
 
     fn status(&self) -> Status {
         let results = &self.results;
+        let searches: Vec<Verdict> =
+            results.searches.iter().map(|row| highest_rates::verdict(results, row)).collect();
         let is_worse = results.rows().any(|(case, row)| figures::is_worse(case, row))
-            || results
-                .searches
-                .iter()
-                .any(|it| highest_rates::verdict(results, it) == Verdict::Worse);
+            || searches.contains(&Verdict::Worse);
         // A search takes the place of the verdict on full load.
         let mut cases =
             results.cases.iter().filter(|it| it.rate > 0 || results.searches.is_empty());
-        let is_judged = cases.all(figures::is_judged) && !interrupt::was_asked();
+        let is_judged = cases.all(figures::is_judged)
+            && !searches.contains(&Verdict::Withheld)
+            && !interrupt::was_asked();
         let lacks_rate = results.searches.iter().any(|row| row.search.rate().is_none())
             || self.arguments.has_search() && results.searches.is_empty();
         if results.has_failures() {

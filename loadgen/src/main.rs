@@ -78,11 +78,22 @@ fn measure(defaults: &[&str]) -> Result<Summary, Error> {
     }
     let is_built_in = options.workload.as_deref().is_some_and(workload::is_built_in);
     let shards = if is_built_in { run::count_shards(&options) } else { 0 };
-    if options.search.p99_goal.is_some() {
-        let defaults = [defaults, &search::DEFAULTS].concat();
-        return search::command::run(&workload::resolve_for(shards, &defaults, &words)?);
+    let is_search = options.search.p99_goal.is_some();
+    let defaults = [defaults, if is_search { &search::DEFAULTS } else { &[] }].concat();
+    let sized = workload::resolve_for(shards, &defaults, &words)?;
+    let size =
+        |it: &Options| [it.topics.partitions, it.producing.producers, it.consuming.consumers];
+    if size(&sized) != size(&options) && !options.json {
+        let [partitions, producers, consumers] = size(&sized);
+        eprintln!(
+            "For {shards} shards, the workload has grown to --partitions {partitions} --producers \
+             {producers} --consumers {consumers}. Give another broker the same."
+        );
     }
-    let report = run::run(&workload::resolve_for(shards, defaults, &words)?)?;
+    if is_search {
+        return search::command::run(&sized);
+    }
+    let report = run::run(&sized)?;
     let status = match (report.is_success(), report.is_rate_missed) {
         (false, _) => Status::Failed,
         (true, true) => Status::Missed,

@@ -10,5 +10,5 @@ mod live;
 pub mod meter;
 mod metrics;
 pub mod settings;
-mod summary;
+pub(crate) mod summary;
 pub mod usage;

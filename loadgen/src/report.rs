@@ -252,7 +252,10 @@ pub struct Report {
     /// Whether the disks needed more time for the run's data than the run took.
     #[serde(default)]
     pub are_disks_behind: bool,
-    /// Whether the [emulation](crate::measure::emulation) was so late that it may show.
+    /// The sum of the delays that an [emulation](crate::measure::emulation) has reported.
+    #[serde(default)]
+    pub emulation_delay_seconds: f64,
+    /// Whether those were so long that they may show in the latencies or in the rate.
     #[serde(default)]
     pub is_emulation_late: bool,
     /// Whether Ctrl-C ended the run early.

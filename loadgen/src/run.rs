@@ -244,8 +244,10 @@ fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Repo
         let threads: Vec<_> = senders.map(|it| scope.spawn(move || work(it.0, it.1))).collect();
         connected.wait();
         let mut before = plan.probe.read();
+        let mut is_warm = false;
         for closed in seconds {
-            if closed.number == -1 {
+            if closed.number == -1 && !is_warm {
+                is_warm = true;
                 before = plan.probe.read();
             }
             collector.take(closed);

@@ -4,8 +4,9 @@
 //! rate that meets the goal and one that misses it, and then halves the gap. It comes from above
 //! because a miss is quick: such a run ends once too many of its messages have been late.
 //!
-//! Invariant: a rate that is found has met the goal in all its runs, and so has each lower rate
-//! that was tried. Only a miss that was not the broker's fault gets a second try.
+//! Invariant: a rate that is found has met the goal in all its runs, and the two rates above it
+//! have missed it. So one unlucky run costs at most one level. Only a miss that was not the
+//! broker's fault gets a second try.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use self::attempt::{Attempt, Miss};
 use crate::error::Error;
 use crate::interrupt;
+use crate::measure::summary::BUSY_MACHINE;
 use crate::options::{Acks, Options};
 use crate::report::{Report, grouped};
 
@@ -91,8 +93,9 @@ pub struct Search {
     pub full_load_rate: u64,
     /// The runs, in their order.
     pub attempts: Vec<Attempt>,
-    /// The reasons to doubt the runs that met the goal.
+    /// The reasons to doubt the runs.
     pub warnings: BTreeSet<String>,
+    has_fixed_batches: bool,
     run_seconds: f64,
     seconds_left: f64,
     failure: Option<String>,
@@ -108,6 +111,7 @@ impl Search {
             goal_ms: options.search.p99_goal.unwrap_or_default(),
             runs_needed,
             full_load_rate,
+            has_fixed_batches: options.producing.batch_messages.is_some(),
             run_seconds,
             seconds_left: options.search.time_limit.unwrap_or(default_limit),
             ..Search::default()
@@ -122,24 +126,27 @@ impl Search {
         self.attempts_at(rate).filter(|attempt| attempt.miss.is_none()).count()
     }
 
-    /// The lowest rate that is ruled out, with the reason of its last miss.
-    fn lowest_miss(&self) -> Option<(u64, Miss)> {
-        let misses = self.attempts.iter().rev().filter_map(|it| Some((it.rate, it.miss?)));
-        let counts = |(rate, miss): &(u64, Miss)| {
-            miss.is_of_broker() || self.attempts_at(*rate).count() > self.successes_at(*rate) + 1
-        };
-        misses.filter(counts).min_by_key(|(rate, _)| *rate)
+    /// Why a rate is ruled out, if it is.
+    fn miss_at(&self, rate: u64) -> Option<Miss> {
+        let misses: Vec<Miss> = self.attempts_at(rate).filter_map(|attempt| attempt.miss).collect();
+        misses.last().copied().filter(|miss| miss.is_of_broker() || misses.len() > 1)
     }
 
-    /// The highest rate below `limit` that has met the goal in any run.
-    pub fn highest_success_below(&self, limit: u64) -> Option<u64> {
-        let successes = self.attempts.iter().filter(|it| it.miss.is_none() && it.rate < limit);
-        successes.map(|attempt| attempt.rate).max()
+    /// The rate of each run that has met the goal.
+    pub fn successes(&self) -> impl Iterator<Item = u64> {
+        self.attempts.iter().filter(|attempt| attempt.miss.is_none()).map(|attempt| attempt.rate)
     }
 
     /// The highest rate that has met the goal and is not ruled out.
     fn candidate(&self) -> Option<u64> {
-        self.highest_success_below(self.lowest_miss().map_or(u64::MAX, |(rate, _)| rate))
+        self.successes().filter(|rate| self.miss_at(*rate).is_none()).max()
+    }
+
+    /// The lowest rate above the candidate that is ruled out.
+    fn lowest_miss(&self) -> Option<(u64, Miss)> {
+        let candidate = self.candidate().unwrap_or(0);
+        let higher = self.attempts.iter().map(|it| it.rate).filter(|rate| *rate > candidate);
+        higher.filter_map(|rate| Some((rate, self.miss_at(rate)?))).min_by_key(|(rate, _)| *rate)
     }
 
     /// What the search does next, or how it has ended.
@@ -156,6 +163,7 @@ impl Search {
             (Some(low), None) => low + stride(low),
             (None, Some((high, _))) if high > LEVEL_MIN => high - stride(high),
             (Some(low), Some((high, _))) if high - low > 1 => low.midpoint(high),
+            (Some(_), Some((high, _))) if self.miss_at(rate_at(high + 1)).is_none() => high + 1,
             (Some(low), Some(_)) if self.successes_at(rate_at(low)) < self.runs_needed => low,
             (_, Some((_, miss))) if !miss.is_of_broker() => return SearchState::Limited(miss),
             (None, Some((_, miss))) => return SearchState::NoRate(miss),
@@ -202,27 +210,19 @@ impl Search {
                 if name.is_some() {
                     say!("  {attempt}");
                 }
-                if attempt.miss.is_none() {
-                    self.note_warnings(report);
-                }
+                // The other warnings of a miss only describe the overload.
+                let matters = |it: &String| attempt.miss.is_none() || it == BUSY_MACHINE;
+                self.warnings.extend(report.warnings.into_iter().filter(matters));
                 self.attempts.push(attempt);
             }
         }
         true
     }
 
-    fn note_warnings(&mut self, report: Report) {
-        if report.write_amplification.is_none() {
-            let text = "The brokers' disks were not seen, so a cache may hide a rate that cannot \
-                        last. Choose a --duration in which a run writes more than their memory.";
-            self.warnings.insert(text.into());
-        }
-        self.warnings.extend(report.warnings);
-    }
-
     /// The result in whole sentences about this `subject`.
     pub fn statement(&self, subject: &str) -> String {
-        let goal = format!("a p99 of at most {} ms", self.goal_ms);
+        let batches = if self.has_fixed_batches { " for batches that cannot grow" } else { "" };
+        let goal = format!("a p99 of at most {} ms{batches}", self.goal_ms);
         let above = self
             .lowest_miss()
             .map_or(String::new(), |(rate, miss)| format!(" At {} msg/s, {miss}.", grouped(rate)));
@@ -282,6 +282,14 @@ mod tests {
             let found = search.rate().unwrap();
             assert!((capacity * 93 / 100..=capacity).contains(&found), "{found} of {capacity}");
             assert_eq!(search.successes_at(found), 3);
+        }
+    }
+
+    #[test]
+    fn one_unlucky_run_costs_at_most_one_level() {
+        for unlucky in (LEVEL_MIN..=120).map(rate_at) {
+            let broker = |rate, _| (rate > 1000 || rate == unlucky).then_some(Miss::Latency);
+            assert!(search(1700, broker).rate() >= Some(944), "{unlucky}");
         }
     }
 

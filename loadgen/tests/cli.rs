@@ -82,7 +82,7 @@ fn the_exit_code_says_what_happened() {
         // This broker accepts any replication factor, and does not obey it.
         ("run production --tls=off --producers 1 --messages 16", 0, "factor was 1, not 3"),
         ("compare --with broker=HERE --output . --extend", 1, "read ./results.json"),
-        ("run lz4 --payload /proc/version", 2, "would repeat the file's 1 lines"),
+        ("run lz4 --payload /proc/version", 2, "would repeat the file's different lines (1)"),
         ("run --topic-config compression.type=lz4 --payload /proc/version", 2, "would repeat"),
         ("run --p99-goal 100ms --rate 1k", 2, "give no --rate"),
         ("run replay --p99-goal 100ms", 2, "needs producers"),

@@ -14,7 +14,7 @@ fn what_is_made_in_any_way_is_read_and_checked() {
         ("--message-bytes 9000 --batch-messages 1000 --inflight 1", 0),
         ("--compression gzip --payload random:0.5", 1),
         ("--compression snappy --keys cycle:50", 2),
-        ("--compression lz4 --idempotent=false --payload ../Cargo.lock", 3),
+        ("--compression lz4 --idempotent=false --payload ../Cargo.lock --batch-bytes 4000", 3),
         ("--compression zstd --partitions-per-request 3 --batch-messages 50", 4),
     ] {
         let broker = Broker::start(1);

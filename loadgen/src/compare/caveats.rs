@@ -39,14 +39,26 @@ impl Caveats {
         let mut caveats = Caveats::default();
         caveats.check_runs(rate, rows);
         caveats.check_settings(rate, rows);
+        if rate == 0 {
+            caveats.check_disks_seen(rows);
+        }
         caveats
     }
 
-    /// The caveats that follow from the settings alone, at any fixed rate.
-    pub fn of_settings(rows: [&Row; 2]) -> Caveats {
+    /// The caveats for the highest rates of two configurations, which had these rows at full load.
+    pub fn of_search(rows: [&Row; 2]) -> Caveats {
         let mut caveats = Caveats::default();
+        // Each run of a search has some rate.
         caveats.check_settings(1, rows);
+        caveats.check_disks_seen(rows);
         caveats
+    }
+
+    fn check_disks_seen(&mut self, rows: [&Row; 2]) {
+        let is_unseen = |it: &Report| it.has_producers && it.usage.disk_bytes.is_none();
+        if (share(rows[0], is_unseen) > 0.0) != (share(rows[1], is_unseen) > 0.0) {
+            self.add(&[Rate], "Only one side's disks were seen, so a cache may flatter the other.");
+        }
     }
 
     fn add(&mut self, withheld: &[Kind], sentence: impl Into<String>) {

@@ -21,18 +21,22 @@ fn baseline<'a>(results: &'a Results, row: &SearchRow) -> Option<&'a SearchRow> 
         .filter(|it| it.label != row.label)
 }
 
+fn caveats(results: &Results, row: &SearchRow) -> Caveats {
+    let first = baseline(results, row).and_then(|first| results.full_load_of(first));
+    let rows = first.zip(results.full_load_of(row));
+    rows.map(|rows| Caveats::of_search(rows.into())).unwrap_or_default()
+}
+
 /// How a configuration's highest rate compares with the first one's.
 pub fn verdict(results: &Results, row: &SearchRow) -> Verdict {
     let Some(first) = baseline(results, row) else { return Verdict::Unjudged };
     let has_result =
         |it: &Search| matches!(it.state(), SearchState::Found(_) | SearchState::NoRate(_));
     let leads = |one: &Search, other: &Search| {
-        let luckiest = other.highest_success_below(u64::MAX).unwrap_or(0);
+        let luckiest = other.successes().max().unwrap_or(0);
         one.rate().unwrap_or(0) as f64 > LEAD_MIN * luckiest as f64
     };
-    let rows = results.full_load_of(first).zip(results.full_load_of(row));
-    let is_fair =
-        rows.is_some_and(|rows| !Caveats::of_settings(rows.into()).withheld.contains(&Kind::Rate));
+    let is_fair = !caveats(results, row).withheld.contains(&Kind::Rate);
     if !is_fair || !has_result(&first.search) || !has_result(&row.search) {
         Verdict::Withheld
     } else if first.search.runs_needed.min(row.search.runs_needed) < ROUNDS_MIN {
@@ -48,7 +52,6 @@ pub fn verdict(results: &Results, row: &SearchRow) -> Verdict {
 
 /// The result of one search, and how it compares, in whole sentences.
 pub fn conclusion(results: &Results, row: &SearchRow) -> String {
-    let statement = row.search.statement(&row.label);
     let comparison = || {
         let first = baseline(results, row)?;
         let ratio = number(row.search.rate()? as f64 / first.search.rate()? as f64);
@@ -56,11 +59,14 @@ pub fn conclusion(results: &Results, row: &SearchRow) -> String {
             Verdict::Better | Verdict::Worse => String::new(),
             Verdict::Noise | Verdict::Uncertain => ", which may be noise".into(),
             Verdict::Unjudged => format!(", from fewer than {ROUNDS_MIN} rounds"),
-            Verdict::Withheld => ", but their messages differ".into(),
+            Verdict::Withheld => ", but that is no verdict".into(),
         };
-        Some(format!(" It takes {ratio} times the rate of {}{doubt}.", first.label))
+        Some(format!("It takes {ratio} times the rate of {}{doubt}.", first.label))
     };
-    statement + &comparison().unwrap_or_default()
+    let mut sentences = vec![row.search.statement(&row.label)];
+    sentences.extend(comparison());
+    sentences.extend(caveats(results, row).sentences);
+    sentences.join(" ")
 }
 
 /// The sustained rate at full load, or what has limited most of its rounds.

@@ -301,6 +301,7 @@ fn row_data(case: &Case, row: &Row, figures: &[&Figure]) -> Value {
 }
 
 /// What the top of the page shows of a workload: its verdicts, and the p99 of each run at a rate.
+/// A low p99 at a rate that cannot last would flatter, so it is left out.
 fn workload_data(results: &Results, workload: &str) -> Value {
     let mut verdicts = Vec::new();
     let mut highest = Vec::new();
@@ -313,19 +314,24 @@ fn workload_data(results: &Results, workload: &str) -> Value {
             "withGoal": highest_rates::with_goal(&row.search),
             "withoutGoal": highest_rates::without_goal(results, row),
         }));
-        // A low p99 at a rate that cannot last would flatter.
         let attempts = row.search.attempts.iter();
         let shown = attempts.filter(|it| matches!(it.miss, None | Some(Miss::Latency)));
         points.extend(shown.map(|it| (&row.label, it.rate, it.p99_ms)));
     }
     for (case, row) in results.rows().filter(|(case, _)| case.workload == workload) {
-        if highest.is_empty() || row.failure.is_some() {
-            verdicts.extend(conclusion(case, row).into_iter().flatten().take(1));
+        if (highest.is_empty() || row.failure.is_some())
+            && let Some(mut sentences) = conclusion(case, row)
+        {
+            sentences.truncate(1);
+            if row.failure.is_none() {
+                sentences.extend(Caveats::of(case.rate, [&case.rows[0], row]).sentences);
+            }
+            verdicts.push(sentences.join(" "));
         }
         let p99 = |round: &Round| {
             round.latencies.keys().filter_map(|tag| round.percentile(tag, 0.99)).reduce(f64::max)
         };
-        if case.rate > 0 {
+        if case.rate > 0 && share(row, |it| it.are_disks_behind) == 0.0 {
             points.extend(row.rounds.iter().filter_map(p99).map(|it| (&row.label, case.rate, it)));
         }
     }

@@ -1,4 +1,4 @@
-//! Reads the log in which `cargo perf emulate` describes its volume and its network, and confesses
+//! Reads the log in which `cargo perf emulate` describes its volume and its network, and reports
 //! the delays that were not part of its model.
 //!
 //! ```text
@@ -29,6 +29,7 @@ pub(crate) fn complete(report: &mut Report, probe: &Probe) {
             report.settings.set(name, value);
         }
     }
+    report.emulation_delay_seconds = delays(&log, report).iter().sum();
     report.is_emulation_late = was_late(&log, report);
     if report.is_emulation_late {
         report.warnings.push("The emulated volume or network was slower than its settings.".into());
@@ -39,14 +40,19 @@ fn entries<'a>(log: &'a str, kind: &'a str) -> impl Iterator<Item = &'a str> {
     log.lines().filter_map(move |line| line.strip_prefix(kind))
 }
 
-fn was_late(log: &str, report: &Report) -> bool {
+/// The seconds of each delay that lie within the run.
+fn delays(log: &str, report: &Report) -> Vec<f64> {
     let seconds_within_run = |entry: &str| {
         let (end, milliseconds) = entry.split_once(' ')?;
         let end = end.parse::<f64>().ok()? - report.began;
         let start = end - milliseconds.parse::<f64>().ok()? / 1e3;
         Some((end.min(report.counts.seconds) - start.max(0.0)).max(0.0))
     };
-    let delays: Vec<f64> = entries(log, "late ").filter_map(seconds_within_run).collect();
+    entries(log, "late ").filter_map(seconds_within_run).collect()
+}
+
+fn was_late(log: &str, report: &Report) -> bool {
+    let delays = delays(log, report);
     let p99 = report.longest_latency().map_or(0.0, |latency| latency.p99_us / 1e6);
     delays.iter().any(|delay| *delay > DELAY_MAX * p99)
         || delays.iter().sum::<f64>() > DELAYS_MAX * report.counts.seconds

@@ -14,7 +14,7 @@ const OVERDUE_MAX: f64 = 0.05;
 /// Consumers count as behind if they lack this fraction of the messages when the producers end.
 const LAG_MAX: f64 = 0.03;
 /// Disks count as behind if they need this many seconds more than the run. Any flush takes a while.
-const DISK_LAG_SECONDS_MAX: f64 = 1.0;
+pub const DISK_LAG_SECONDS_MAX: f64 = 1.0;
 /// The generator may be the limit if one of its workers is busy for this fraction of the time.
 const OWN_CPU_MAX: f64 = 0.9;
 /// At a fixed rate, the generator's own delay matters from this fraction of the p99 on.
@@ -23,6 +23,10 @@ const OWN_DELAY_MAX: f64 = 0.25;
 const OTHER_CPU_MAX: f64 = 0.1;
 /// By default, Linux writes dirty pages back after 30 to 35 s.
 const WRITE_BACK_SECONDS: f64 = 35.0;
+
+/// The warning about [`OTHER_CPU_MAX`].
+pub const BUSY_MACHINE: &str =
+    "The machine was busy: other programs or its host took over 10 % of the CPU time.";
 
 impl Report {
     pub(crate) fn new(
@@ -77,6 +81,7 @@ impl Report {
             is_generator_saturated: is_busy && (rate == 0 || is_rate_missed),
             are_consumers_behind: false,
             are_disks_behind: disk_seconds > elapsed + DISK_LAG_SECONDS_MAX,
+            emulation_delay_seconds: 0.0,
             is_emulation_late: false,
             write_amplification: amplification.filter(|it| it.is_finite()),
             sustained_rate: None,
@@ -89,7 +94,11 @@ impl Report {
         };
         report.are_consumers_behind =
             report.has_slow_consumers(f64::from(options.consuming.max_wait_ms) / 1e3);
-        report.is_generator_saturated |= is_busy && report.are_consumers_behind;
+        // The generator measures its own delay only for producers.
+        let end_to_end = report.end_to_end_latency.zip(options.search.p99_goal);
+        let are_consumers_late = end_to_end.is_some_and(|(it, goal_ms)| it.p99_us > goal_ms * 1e3);
+        report.is_generator_saturated |=
+            is_busy && (report.are_consumers_behind || are_consumers_late);
         report.sustained_rate = Some(report.slowest_rate(options.consuming.groups, disk_seconds));
         report.warnings = report.doubts(options);
         let expected = options.messages.filter(|_| !options.has_producers()).unwrap_or(0);
@@ -150,10 +159,7 @@ impl Report {
                 self.is_generator_late(),
                 "The generator itself was late by over a quarter of the p99. Give it more CPUs.",
             ),
-            (
-                other_cpu > OTHER_CPU_MAX && counts.seconds > 1.0,
-                "The machine was busy: other programs or its host took over 10 % of the CPU time.",
-            ),
+            (other_cpu > OTHER_CPU_MAX && counts.seconds > 1.0, BUSY_MACHINE),
             (
                 self.has_producers && options.warmup + counts.seconds < WRITE_BACK_SECONDS,
                 "The run was too short to see a flush. Linux flushes its page cache after 30 s.",
@@ -168,6 +174,11 @@ impl Report {
             ),
             (self.are_consumers_behind, "The consumers did not keep up with the producers."),
             (self.are_disks_behind, "Unwritten data piled up, so this rate could not last."),
+            (
+                options.sync_disks && self.has_producers && usage.disk_bytes.is_none(),
+                "The brokers' disks were not seen, so a cache may hide a rate that cannot last. \
+                 Choose a --duration in which a run writes more than their memory.",
+            ),
             (
                 counts.retries > 0 || !counts.errors.is_empty(),
                 "Some requests failed and were sent again.",

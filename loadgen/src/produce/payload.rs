@@ -1,5 +1,6 @@
 //! The values of messages.
 
+use std::collections::HashSet;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -63,11 +64,11 @@ impl Payload {
     /// [`Error::Usage`], because such a batch would compress far better than real traffic.
     pub fn check_variety(&self, messages: usize) -> Result<(), Error> {
         let Payload::Sample(path) = self else { return Ok(()) };
-        match read_lines(path)?.len() {
+        match HashSet::<Vec<u8>>::from_iter(read_lines(path)?).len() {
             lines if lines >= messages => Ok(()),
             lines => Err(Error::Usage(format!(
-                "--payload {}: a batch would repeat the file's {lines} lines, and so compress far \
-                 too well. Give a longer file, smaller batches, or --payload json",
+                "--payload {}: a batch would repeat the file's different lines ({lines}), and so \
+                 compress far too well. Give more lines, smaller batches, or --payload json",
                 path.display()
             ))),
         }

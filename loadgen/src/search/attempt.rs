@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::measure::summary::DISK_LAG_SECONDS_MAX;
 use crate::report::{Report, grouped, time};
 
 /// The producers' queues count as growing if they end this many seconds above the median latency.
@@ -84,21 +85,21 @@ impl Attempt {
         let latency = report.longest_latency();
         let p50_ms = latency.map_or(0.0, |it| it.p50_us / 1e3);
         let p99_ms = latency.map_or(0.0, |it| it.p99_us / 1e3);
+        let usual_seconds = report.work.latency.map_or(0.0, |it| it.p50_us / 1e6);
         let queue_seconds = report.counts.overdue as f64 / report.rate as f64;
-        let miss = if p99_ms > goal_ms || latency.is_none() {
-            Some(Miss::Latency)
-        } else if queue_seconds - p50_ms / 1e3 > QUEUE_GROWTH_SECONDS_MAX {
-            Some(Miss::Producers)
+        let blame = |miss| Some(Miss::outside_broker(report).unwrap_or(miss));
+        let miss = if report.are_disks_behind {
+            // Neither a late generator nor one short delay can overload a disk.
+            let was_delayed = report.emulation_delay_seconds > DISK_LAG_SECONDS_MAX;
+            Some(if was_delayed { Miss::Emulation } else { Miss::Disks })
+        } else if p99_ms > goal_ms || latency.is_none() {
+            blame(Miss::Latency)
+        } else if queue_seconds - usual_seconds > QUEUE_GROWTH_SECONDS_MAX {
+            blame(Miss::Producers)
         } else if report.are_consumers_behind {
-            Some(Miss::Consumers)
+            blame(Miss::Consumers)
         } else {
             None
-        };
-        let miss = match miss {
-            // A late generator cannot overload a disk.
-            _ if report.are_disks_behind && !report.is_emulation_late => Some(Miss::Disks),
-            _ if report.are_disks_behind => Some(Miss::Emulation),
-            miss => miss.map(|miss| Miss::outside_broker(report).unwrap_or(miss)),
         };
         Attempt {
             rate: report.rate,
