@@ -73,19 +73,17 @@ impl Emulation {
         if !rustix::process::geteuid().is_root() {
             return Err("the emulation needs root".into());
         }
-        let mut signals = Signals::new([SIGINT, SIGTERM])?;
+        let mut signals = Signals::new([SIGINT, SIGTERM, SIGCHLD])?;
         let log = Arc::new(EmulationLog::create()?);
         let folder = self.volume.folder.as_deref();
         let volume = folder.map(|folder| Volume::create(folder, &self.volume, &log)).transpose()?;
         if let Some(delay) = self.network_delay {
             network::enter(delay, &log)?;
         }
-        if signals.pending().next().is_some() {
+        if signals.pending().any(|signal| signal != SIGCHLD) {
             return Err("a signal has interrupted the setup of the emulation".into());
         }
 
-        // Any earlier, this signal would interrupt the calibration of the network.
-        signals.add_signal(SIGCHLD)?;
         let mut wrapper = Command::new("setpriv");
         wrapper.args(["--pdeathsig", "KILL"]);
         if let Some(volume) = &volume {

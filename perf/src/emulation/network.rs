@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::{fs, io, thread};
 
 use nix::sched::{CloneFlags, unshare};
 use ringlog_testkit::Failure;
@@ -89,7 +89,11 @@ fn measure_delay() -> Result<Duration, Failure> {
     while samples.len() < 5 || start.elapsed() < CALIBRATION_TIME {
         let sent = Instant::now();
         socket.send(&[0])?;
-        socket.recv(&mut [0]).map_err(|error| format!("cannot calibrate the network: {error}"))?;
+        while let Err(error) = socket.recv(&mut [0]) {
+            if error.kind() != io::ErrorKind::Interrupted {
+                return Err(format!("cannot calibrate the network: {error}").into());
+            }
+        }
         samples.push(sent.elapsed());
     }
     Ok(lowest_decile(samples))
