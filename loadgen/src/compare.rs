@@ -67,8 +67,7 @@ pub struct Arguments {
     /// Exit with code 4 if a configuration is worse than the first in any figure
     #[arg(long)]
     fail_if_worse: bool,
-    /// How often each configuration runs, and how often a rate has to meet --p99-goal. It takes
-    /// 3 rounds to tell a difference from noise
+    /// How often each configuration runs. It takes 3 rounds to tell a difference from noise
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     /// Load each running broker for at least this long before a workload's first round, and then
@@ -273,7 +272,7 @@ impl<'a> Session<'a> {
             let options = Options { search: self.arguments.search, ..configuration.options(None)? };
             if let Some(rate) = self.results.row(workload, 0, &configuration.label).sustained_rate()
             {
-                let search = Search::new(&options, rate as u64, self.arguments.rounds.into());
+                let search = Search::new(&options, rate as u64);
                 running.push_back((configuration, options, search));
             }
         }

@@ -4,6 +4,9 @@
 //! rate that meets the goal and one that misses it, and then halves the gap. It comes from above
 //! because a miss is quick: such a run ends once too many of its messages have been late.
 //!
+//! The best rate then has to pass a *long run*. A short one ends just after Linux has begun to
+//! write its page cache back, and before most of a broker's periodic work.
+//!
 //! Invariant: a rate that is found has met the goal in all its runs, and the two rates above it
 //! have missed it. So one unlucky run costs at most one level. Only a miss that was not the
 //! broker's fault gets a second try.
@@ -32,7 +35,9 @@ const LEVELS_PER_DECADE: f64 = 40.0;
 const LEVEL_MIN: i32 = 80;
 /// The longest stride halves or doubles the rate.
 const STRIDE_MAX: i32 = 12;
-/// By default, a search may take as long as this many complete runs.
+/// A long run lasts this many times the `--duration`.
+const LONG_RUN_FACTOR: f64 = 3.0;
+/// By default, a search may take as long as this many complete short runs.
 const TIME_LIMIT_RUNS: f64 = 30.0;
 
 /// The messages per second at a level, with three significant digits.
@@ -87,8 +92,6 @@ pub enum SearchState {
 pub struct Search {
     /// The highest p99 that is allowed, in milliseconds.
     pub goal_ms: f64,
-    /// How often a rate has to meet the goal.
-    pub runs_needed: usize,
     /// The messages per second that the broker has sustained at full load.
     pub full_load_rate: u64,
     /// The runs, in their order.
@@ -96,6 +99,7 @@ pub struct Search {
     /// The reasons to doubt the runs.
     pub warnings: BTreeSet<String>,
     has_fixed_batches: bool,
+    /// The length of a short run, with its warm-up.
     run_seconds: f64,
     seconds_left: f64,
     failure: Option<String>,
@@ -103,13 +107,12 @@ pub struct Search {
 
 impl Search {
     /// Begins a search with the goal and the time limit of `options`.
-    pub fn new(options: &Options, full_load_rate: u64, runs_needed: usize) -> Search {
+    pub fn new(options: &Options, full_load_rate: u64) -> Search {
         let run_seconds = options.warmup + options.seconds().unwrap_or_default();
         // Each run also creates and deletes its topics.
         let default_limit = (TIME_LIMIT_RUNS * run_seconds).max(600.0);
         Search {
             goal_ms: options.search.p99_goal.unwrap_or_default(),
-            runs_needed,
             full_load_rate,
             has_fixed_batches: options.producing.batch_messages.is_some(),
             run_seconds,
@@ -124,6 +127,11 @@ impl Search {
 
     fn successes_at(&self, rate: u64) -> usize {
         self.attempts_at(rate).filter(|attempt| attempt.miss.is_none()).count()
+    }
+
+    /// How many times the `--duration` the next run at a rate lasts.
+    fn length_at(&self, rate: u64) -> f64 {
+        if self.successes_at(rate) == 0 { 1.0 } else { LONG_RUN_FACTOR }
     }
 
     /// Why a rate is ruled out, if it is.
@@ -164,15 +172,16 @@ impl Search {
             (None, Some((high, _))) if high > LEVEL_MIN => high - stride(high),
             (Some(low), Some((high, _))) if high - low > 1 => low.midpoint(high),
             (Some(_), Some((high, _))) if self.miss_at(rate_at(high + 1)).is_none() => high + 1,
-            (Some(low), Some(_)) if self.successes_at(rate_at(low)) < self.runs_needed => low,
+            (Some(low), Some(_)) if self.successes_at(rate_at(low)) == 1 => low,
             (_, Some((_, miss))) if !miss.is_of_broker() => return SearchState::Limited(miss),
             (None, Some((_, miss))) => return SearchState::NoRate(miss),
             (Some(low), Some(_)) => return SearchState::Found(rate_at(low)),
         };
-        if self.seconds_left < self.run_seconds {
+        let rate = rate_at(next.max(LEVEL_MIN));
+        if self.seconds_left < self.length_at(rate) * self.run_seconds {
             return SearchState::OutOfTime;
         }
-        SearchState::Trying(rate_at(next.max(LEVEL_MIN)))
+        SearchState::Trying(rate)
     }
 
     /// The highest rate, if it was found.
@@ -192,12 +201,14 @@ impl Search {
         if interrupt::was_asked() {
             return false;
         }
+        let seconds = self.length_at(rate) * options.seconds().unwrap_or_default();
         if let Some(name) = name {
             let left = humantime::format_duration(Duration::from_secs(self.seconds_left as u64));
             let number = self.attempts.len() + 1;
-            say!("{name}, run {number}: {} msg/s (at most {left} left)", grouped(rate));
+            let rate = grouped(rate);
+            say!("{name}, run {number}: {rate} msg/s for {seconds:.0} s (at most {left} left)");
         }
-        let mut options = Options { json: true, ..options.clone() };
+        let mut options = Options { json: true, duration: Some(seconds), ..options.clone() };
         options.producing.rate = rate;
         let began = Instant::now();
         let result = run(options).and_then(Report::into_result);
@@ -227,19 +238,21 @@ impl Search {
             .lowest_miss()
             .map_or(String::new(), |(rate, miss)| format!(" At {} msg/s, {miss}.", grouped(rate)));
         let so_far = self.candidate().map_or(String::new(), |rate| {
-            let runs = format!("{} of the {} runs", self.successes_at(rate), self.runs_needed);
-            format!(" So far, {} msg/s has passed {runs} that it needs.", grouped(rate))
+            format!(" So far, {} msg/s has met the goal in a short run.", grouped(rate))
         });
         let search = format!("The search for the highest rate of {subject}");
         match self.state() {
             SearchState::Found(rate) => {
-                format!("With {goal}, {subject} sustains {} msg/s.{above}", grouped(rate))
+                let luckiest = self.successes().max().filter(|it| *it > rate).map(grouped);
+                let lucky = luckiest.map(|it| format!(" Short runs met the goal at up to {it}."));
+                let lucky = lucky.unwrap_or_default();
+                format!("With {goal}, {subject} sustains {} msg/s.{above}{lucky}", grouped(rate))
             }
             SearchState::NoRate(_) => format!("No rate gives {subject} {goal}.{above}"),
             SearchState::Limited(miss) => format!("{search} has no result, because {miss}."),
             SearchState::Trying(_) => format!("{search} is unfinished.{so_far}{above}"),
             SearchState::OutOfTime => format!("{search} reached --time-limit.{so_far}{above}"),
-            SearchState::Failed(failure) => format!("{search} failed {failure}"),
+            SearchState::Failed(failure) => format!("{search} failed {failure}.{so_far}"),
         }
     }
 
@@ -261,7 +274,6 @@ mod tests {
     fn search(full_load_rate: u64, broker: impl Fn(u64, usize) -> Option<Miss>) -> Search {
         let mut search = Search {
             goal_ms: 100.0,
-            runs_needed: 3,
             full_load_rate,
             run_seconds: 1.0,
             seconds_left: 30.0,
@@ -281,7 +293,7 @@ mod tests {
             let search = search(200_000, |rate, _| (rate > capacity).then_some(Miss::Latency));
             let found = search.rate().unwrap();
             assert!((capacity * 93 / 100..=capacity).contains(&found), "{found} of {capacity}");
-            assert_eq!(search.successes_at(found), 3);
+            assert_eq!(search.successes_at(found), 2);
         }
     }
 
@@ -294,13 +306,13 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_that_misses_the_goal_in_its_last_run_does_not_count() {
-        let limit = |tries| if tries < 2 { 1200 } else { 1000 };
+    fn a_rate_that_misses_the_goal_in_its_long_run_does_not_count() {
+        let limit = |tries| if tries == 0 { 1200 } else { 1000 };
         let search = search(1500, |rate, tries| (rate > limit(tries)).then_some(Miss::Disks));
         assert_eq!(
             search.statement("it"),
             "With a p99 of at most 100 ms, it sustains 1,000 msg/s. At 1,060 msg/s, unwritten \
-             data piled up."
+             data piled up. Short runs met the goal at up to 1,190."
         );
     }
 

@@ -20,7 +20,7 @@ fn site_with(capacity: u32) -> Site {
 }
 
 /// The rate that a search finds, divided by the capacity.
-fn share_found(capacity: u32, options: &str) -> Option<f64> {
+pub fn share_found(capacity: u32, options: &str) -> Option<f64> {
     let site = site_with(capacity);
     let output = site.start(&format!("{LOAD} --json {options}")).wait_with_output().unwrap();
     let result: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -33,18 +33,6 @@ fn share_found(capacity: u32, options: &str) -> Option<f64> {
 #[test]
 fn a_known_capacity_is_not_overstated() {
     assert!(share_found(2000, "--p99-goal 100ms --duration 1 --time-limit 20") < Some(1.1));
-}
-
-#[test]
-#[ignore = "needs a quiet machine"]
-fn a_known_capacity_is_found_within_10_percent() {
-    for (capacity, options) in [
-        (3000, "--p99-goal 100ms --duration 4"),
-        (7700, "--p99-goal 100ms --duration 4 --groups 1 --keys uniform:100"),
-        (5200, "--p99-goal 1m --duration 10"),
-    ] {
-        assert!((0.9..1.1).contains(&share_found(capacity, options).unwrap()));
-    }
 }
 
 #[test]

@@ -46,6 +46,18 @@ fn known_delays_and_pauses_come_out_within_5_percent() {
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
+fn a_known_capacity_is_found_within_10_percent() {
+    for (capacity, options) in [
+        (3000, "--p99-goal 100ms --duration 4"),
+        (7700, "--p99-goal 100ms --duration 4 --groups 1 --keys uniform:100"),
+        (5200, "--p99-goal 1m --duration 10"),
+    ] {
+        assert!((0.9..1.1).contains(&crate::search::share_found(capacity, options).unwrap()));
+    }
+}
+
+#[test]
 fn messages_that_were_due_count_even_if_they_are_never_sent() {
     // The broker comes back in time, comes back too late for the backlog, or stays away.
     for (pause, options) in [(2, "--drain 600"), (2, "--drain 0"), (9999, "--timeout 2")] {

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use ringlog_loadgen::measure::emulation::LOG_VARIABLE;
 use ringlog_loadgen::options::parse_seconds;
 use ringlog_testkit::Failure;
 use ringlog_testkit::process::{self, Child, LOAD_CPU, Signal};
@@ -33,35 +34,17 @@ const CALIBRATION_TIME: Duration = Duration::from_millis(500);
 #[derive(clap::Args)]
 pub struct EmulateArguments {
     #[command(flatten)]
-    emulation: Emulation,
+    volume: VolumeOptions,
+    /// Delay each packet to 127.0.0.1 by this time, one way. No other host can be reached
+    #[arg(long, value_name = "TIME", value_parser = parse_delay)]
+    network_delay: Option<Duration>,
     /// The program and its arguments
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }
 
 impl EmulateArguments {
-    /// Calls [`Emulation::run`], and returns the command's exit code as a shell would.
-    pub fn run(&self) -> Result<ExitCode, Failure> {
-        let mut command = Command::new(&self.command[0]);
-        command.args(&self.command[1..]);
-        let status = self.emulation.run(command)?;
-        let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
-        Ok(ExitCode::from(code as u8))
-    }
-}
-
-/// What to emulate.
-#[derive(clap::Args)]
-pub struct Emulation {
-    #[command(flatten)]
-    pub volume: VolumeOptions,
-    /// Delay each packet to 127.0.0.1 by this time, one way. No other host can be reached
-    #[arg(long, value_name = "TIME", value_parser = parse_delay)]
-    pub network_delay: Option<Duration>,
-}
-
-impl Emulation {
-    /// Runs `command` with its arguments, variables and folder, and with our standard streams.
+    /// Runs the command, and returns its exit code as a shell would.
     ///
     /// The process should exit afterwards, because the calling thread stays in the private
     /// namespaces, and the emulation keeps its threads and its disk space.
@@ -69,7 +52,10 @@ impl Emulation {
     /// # Errors
     /// Fails if the setup fails or is interrupted. A later failure of the emulation, such as a full
     /// real disk, ends the process with status 1 and kills the command.
-    pub fn run(&self, command: Command) -> Result<ExitStatus, Failure> {
+    pub fn run(&self) -> Result<ExitCode, Failure> {
+        if self.volume.folder.is_none() && self.network_delay.is_none() {
+            return Err("give --volume, --network-delay or both".into());
+        }
         if !rustix::process::geteuid().is_root() {
             return Err("the emulation needs root".into());
         }
@@ -89,22 +75,10 @@ impl Emulation {
         if let Some(volume) = &volume {
             volume.add_mount(&mut wrapper);
         }
-        append_command(&mut wrapper, &command);
-        wrapper.env("RINGLOG_EMULATION_LOG", log.path());
-        wait(Child(wrapper.spawn()?), &mut signals)
-    }
-}
-
-fn append_command(wrapper: &mut Command, command: &Command) {
-    wrapper.arg(command.get_program()).args(command.get_args());
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => wrapper.env(name, value),
-            None => wrapper.env_remove(name),
-        };
-    }
-    if let Some(folder) = command.get_current_dir() {
-        wrapper.current_dir(folder);
+        wrapper.args(&self.command).env(LOG_VARIABLE, log.path());
+        let status = wait(Child(wrapper.spawn()?), &mut signals)?;
+        let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
+        Ok(ExitCode::from(code as u8))
     }
 }
 

@@ -4,7 +4,6 @@
 use super::caveats::{Caveats, Kind};
 use super::figures::{Verdict, number};
 use super::results::{Results, SearchRow};
-use super::spread::ROUNDS_MIN;
 use crate::report::{grouped, table};
 use crate::search::{Miss, Search, SearchState};
 
@@ -39,8 +38,6 @@ pub fn verdict(results: &Results, row: &SearchRow) -> Verdict {
     let is_fair = !caveats(results, row).withheld.contains(&Kind::Rate);
     if !is_fair || !has_result(&first.search) || !has_result(&row.search) {
         Verdict::Withheld
-    } else if first.search.runs_needed.min(row.search.runs_needed) < ROUNDS_MIN {
-        Verdict::Unjudged
     } else if leads(&row.search, &first.search) {
         Verdict::Better
     } else if leads(&first.search, &row.search) {
@@ -56,12 +53,11 @@ pub fn conclusion(results: &Results, row: &SearchRow) -> String {
         let first = baseline(results, row)?;
         let ratio = number(row.search.rate()? as f64 / first.search.rate()? as f64);
         let doubt = match verdict(results, row) {
-            Verdict::Better | Verdict::Worse => String::new(),
-            Verdict::Noise | Verdict::Uncertain => ", which may be noise".into(),
-            Verdict::Unjudged => format!(", from fewer than {ROUNDS_MIN} rounds"),
-            Verdict::Withheld => ", but that is no verdict".into(),
+            Verdict::Better | Verdict::Worse => "",
+            Verdict::Noise | Verdict::Uncertain => ", which may be noise",
+            Verdict::Unjudged | Verdict::Withheld => ", but that is no verdict",
         };
-        Some(format!("It takes {ratio} times the rate of {}{doubt}.", first.label))
+        Some(format!("So {} has {ratio} times the rate of {}{doubt}.", row.label, first.label))
     };
     let mut sentences = vec![row.search.statement(&row.label)];
     sentences.extend(comparison());

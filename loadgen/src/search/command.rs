@@ -7,9 +7,6 @@ use crate::error::Error;
 use crate::options::Options;
 use crate::report::{Status, Summary, grouped};
 
-/// How often a rate has to meet the goal. `compare` takes its `--rounds` instead.
-const RUNS_NEEDED: usize = 3;
-
 /// Makes a run at full load, and then the search.
 ///
 /// # Errors
@@ -23,7 +20,7 @@ pub fn run(options: &Options) -> Result<Summary, Error> {
         say!("search: full load for {} s", options.warmup + options.seconds().unwrap_or_default());
     }
     let report = crate::run::run(&full_load)?.into_result()?;
-    let mut search = Search::new(options, report.sustained_rate() as u64, RUNS_NEEDED);
+    let mut search = Search::new(options, report.sustained_rate() as u64);
     while search.advance(name, options, |options| crate::run::run(&options)) {}
 
     let status = match search.state() {
