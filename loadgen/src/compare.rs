@@ -272,7 +272,7 @@ impl<'a> Session<'a> {
             let options = Options { search: self.arguments.search, ..configuration.options(None)? };
             if let Some(rate) = self.results.row(workload, 0, &configuration.label).sustained_rate()
             {
-                let search = Search::new(&options, rate as u64);
+                let search = Search::new(&options, rate);
                 running.push_back((configuration, options, search));
             }
         }

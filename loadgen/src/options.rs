@@ -153,10 +153,10 @@ pub struct Options {
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct SearchOptions {
     /// Search for the highest rate that can last with this p99, such as 100ms. With consumers, the
-    /// goal also holds from producer to consumer
+    /// goal also holds from producer to consumer. Each rate is tried for 3 times the --duration
     #[arg(long, value_name = "MILLISECONDS", value_parser = parse_millis)]
     pub p99_goal: Option<f64>,
-    /// How long a search may take after its full load [default: as long as 30 runs, or 10m]
+    /// How long a search may take after its full load [default: as long as 12 runs, or 10m]
     #[arg(long, value_name = "TIME", value_parser = parse_seconds, requires = "p99_goal")]
     pub time_limit: Option<f64>,
 }

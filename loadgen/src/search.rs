@@ -4,10 +4,7 @@
 //! rate that meets the goal and one that misses it, and then halves the gap. It comes from above
 //! because a miss is quick: such a run ends once too many of its messages have been late.
 //!
-//! The best rate then has to pass a *long run*. A short one ends just after Linux has begun to
-//! write its page cache back, and before most of a broker's periodic work.
-//!
-//! Invariant: a rate that is found has met the goal in all its runs, and the two rates above it
+//! Invariant: a rate that is found has met the goal in a whole run, and the two rates above it
 //! have missed it. So one unlucky run costs at most one level. Only a miss that was not the
 //! broker's fault gets a second try.
 
@@ -35,15 +32,20 @@ const LEVELS_PER_DECADE: f64 = 40.0;
 const LEVEL_MIN: i32 = 80;
 /// The longest stride halves or doubles the rate.
 const STRIDE_MAX: i32 = 12;
-/// A long run lasts this many times the `--duration`.
-const LONG_RUN_FACTOR: f64 = 3.0;
-/// By default, a search may take as long as this many complete short runs.
-const TIME_LIMIT_RUNS: f64 = 30.0;
+/// A run of a search lasts this many times the `--duration`. The default of 40 s ends just after
+/// Linux has begun to write its page cache back, and before most of a broker's periodic work.
+const DURATION_FACTOR: f64 = 3.0;
+/// By default, a search may take as long as this many whole runs.
+const TIME_LIMIT_RUNS: f64 = 12.0;
 
-/// The messages per second at a level, with three significant digits.
+/// The messages per second at a level.
 fn rate_at(level: i32) -> u64 {
-    let exact = 10_f64.powf(f64::from(level) / LEVELS_PER_DECADE);
-    let unit = 10_f64.powi(exact.log10() as i32 - 2);
+    three_digits(10_f64.powf(f64::from(level) / LEVELS_PER_DECADE))
+}
+
+/// Rounds a rate to three significant digits.
+fn three_digits(exact: f64) -> u64 {
+    let unit = 10_f64.powi(exact.max(100.0).log10() as i32 - 2);
     ((exact / unit).round() * unit) as u64
 }
 
@@ -99,7 +101,7 @@ pub struct Search {
     /// The reasons to doubt the runs.
     pub warnings: BTreeSet<String>,
     has_fixed_batches: bool,
-    /// The length of a short run, with its warm-up.
+    /// The length of a whole run, with its warm-up.
     run_seconds: f64,
     seconds_left: f64,
     failure: Option<String>,
@@ -107,13 +109,13 @@ pub struct Search {
 
 impl Search {
     /// Begins a search with the goal and the time limit of `options`.
-    pub fn new(options: &Options, full_load_rate: u64) -> Search {
-        let run_seconds = options.warmup + options.seconds().unwrap_or_default();
+    pub fn new(options: &Options, full_load_rate: f64) -> Search {
+        let run_seconds = options.warmup + DURATION_FACTOR * options.seconds().unwrap_or_default();
         // Each run also creates and deletes its topics.
         let default_limit = (TIME_LIMIT_RUNS * run_seconds).max(600.0);
         Search {
             goal_ms: options.search.p99_goal.unwrap_or_default(),
-            full_load_rate,
+            full_load_rate: three_digits(full_load_rate),
             has_fixed_batches: options.producing.batch_messages.is_some(),
             run_seconds,
             seconds_left: options.search.time_limit.unwrap_or(default_limit),
@@ -125,29 +127,16 @@ impl Search {
         self.attempts.iter().filter(move |attempt| attempt.rate == rate)
     }
 
-    fn successes_at(&self, rate: u64) -> usize {
-        self.attempts_at(rate).filter(|attempt| attempt.miss.is_none()).count()
-    }
-
-    /// How many times the `--duration` the next run at a rate lasts.
-    fn length_at(&self, rate: u64) -> f64 {
-        if self.successes_at(rate) == 0 { 1.0 } else { LONG_RUN_FACTOR }
-    }
-
     /// Why a rate is ruled out, if it is.
     fn miss_at(&self, rate: u64) -> Option<Miss> {
         let misses: Vec<Miss> = self.attempts_at(rate).filter_map(|attempt| attempt.miss).collect();
         misses.last().copied().filter(|miss| miss.is_of_broker() || misses.len() > 1)
     }
 
-    /// The rate of each run that has met the goal.
-    pub fn successes(&self) -> impl Iterator<Item = u64> {
-        self.attempts.iter().filter(|attempt| attempt.miss.is_none()).map(|attempt| attempt.rate)
-    }
-
-    /// The highest rate that has met the goal and is not ruled out.
-    fn candidate(&self) -> Option<u64> {
-        self.successes().filter(|rate| self.miss_at(*rate).is_none()).max()
+    /// The highest rate that has met the goal so far.
+    pub fn candidate(&self) -> Option<u64> {
+        let successes = self.attempts.iter().filter(|attempt| attempt.miss.is_none());
+        successes.map(|attempt| attempt.rate).max()
     }
 
     /// The lowest rate above the candidate that is ruled out.
@@ -172,16 +161,14 @@ impl Search {
             (None, Some((high, _))) if high > LEVEL_MIN => high - stride(high),
             (Some(low), Some((high, _))) if high - low > 1 => low.midpoint(high),
             (Some(_), Some((high, _))) if self.miss_at(rate_at(high + 1)).is_none() => high + 1,
-            (Some(low), Some(_)) if self.successes_at(rate_at(low)) == 1 => low,
             (_, Some((_, miss))) if !miss.is_of_broker() => return SearchState::Limited(miss),
             (None, Some((_, miss))) => return SearchState::NoRate(miss),
             (Some(low), Some(_)) => return SearchState::Found(rate_at(low)),
         };
-        let rate = rate_at(next.max(LEVEL_MIN));
-        if self.seconds_left < self.length_at(rate) * self.run_seconds {
+        if self.seconds_left < self.run_seconds {
             return SearchState::OutOfTime;
         }
-        SearchState::Trying(rate)
+        SearchState::Trying(rate_at(next.max(LEVEL_MIN)))
     }
 
     /// The highest rate, if it was found.
@@ -201,7 +188,7 @@ impl Search {
         if interrupt::was_asked() {
             return false;
         }
-        let seconds = self.length_at(rate) * options.seconds().unwrap_or_default();
+        let seconds = self.run_seconds - options.warmup;
         if let Some(name) = name {
             let left = humantime::format_duration(Duration::from_secs(self.seconds_left as u64));
             let number = self.attempts.len() + 1;
@@ -238,15 +225,12 @@ impl Search {
             .lowest_miss()
             .map_or(String::new(), |(rate, miss)| format!(" At {} msg/s, {miss}.", grouped(rate)));
         let so_far = self.candidate().map_or(String::new(), |rate| {
-            format!(" So far, {} msg/s has met the goal in a short run.", grouped(rate))
+            format!(" So far, {} msg/s has met the goal.", grouped(rate))
         });
         let search = format!("The search for the highest rate of {subject}");
         match self.state() {
             SearchState::Found(rate) => {
-                let luckiest = self.successes().max().filter(|it| *it > rate).map(grouped);
-                let lucky = luckiest.map(|it| format!(" Short runs met the goal at up to {it}."));
-                let lucky = lucky.unwrap_or_default();
-                format!("With {goal}, {subject} sustains {} msg/s.{above}{lucky}", grouped(rate))
+                format!("With {goal}, {subject} sustains {} msg/s.{above}", grouped(rate))
             }
             SearchState::NoRate(_) => format!("No rate gives {subject} {goal}.{above}"),
             SearchState::Limited(miss) => format!("{search} has no result, because {miss}."),
@@ -293,7 +277,6 @@ mod tests {
             let search = search(200_000, |rate, _| (rate > capacity).then_some(Miss::Latency));
             let found = search.rate().unwrap();
             assert!((capacity * 93 / 100..=capacity).contains(&found), "{found} of {capacity}");
-            assert_eq!(search.successes_at(found), 2);
         }
     }
 
@@ -306,13 +289,12 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_that_misses_the_goal_in_its_long_run_does_not_count() {
-        let limit = |tries| if tries == 0 { 1200 } else { 1000 };
-        let search = search(1500, |rate, tries| (rate > limit(tries)).then_some(Miss::Disks));
+    fn the_result_says_what_went_wrong_above_it() {
+        let search = search(1500, |rate, _| (rate > 1000).then_some(Miss::Disks));
         assert_eq!(
             search.statement("it"),
             "With a p99 of at most 100 ms, it sustains 1,000 msg/s. At 1,060 msg/s, unwritten \
-             data piled up. Short runs met the goal at up to 1,190."
+             data piled up."
         );
     }
 

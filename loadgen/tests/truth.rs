@@ -49,9 +49,9 @@ fn known_delays_and_pauses_come_out_within_5_percent() {
 #[ignore = "needs a quiet machine"]
 fn a_known_capacity_is_found_within_10_percent() {
     for (capacity, options) in [
-        (3000, "--p99-goal 100ms --duration 4"),
-        (7700, "--p99-goal 100ms --duration 4 --groups 1 --keys uniform:100"),
-        (5200, "--p99-goal 1m --duration 10"),
+        (3000, "--p99-goal 100ms --duration 2"),
+        (7700, "--p99-goal 100ms --duration 2 --groups 1 --keys uniform:100"),
+        (5200, "--p99-goal 1m --duration 5"),
     ] {
         assert!((0.9..1.1).contains(&crate::search::share_found(capacity, options).unwrap()));
     }

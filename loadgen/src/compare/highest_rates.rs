@@ -7,9 +7,9 @@ use super::results::{Results, SearchRow};
 use crate::report::{grouped, table};
 use crate::search::{Miss, Search, SearchState};
 
-/// One configuration is better if all its runs met the goal at this multiple of the highest rate at
-/// which any run of the other did. That takes three levels of the search.
-const LEAD_MIN: f64 = 1.15;
+/// One highest rate is better than another if it is this many times as high, which takes four
+/// levels of the search. A search is not repeated, so its spread is unknown.
+const LEAD_MIN: f64 = 1.2;
 
 /// The search of the first configuration in the same workload, unless that is `row` itself.
 fn baseline<'a>(results: &'a Results, row: &SearchRow) -> Option<&'a SearchRow> {
@@ -32,8 +32,7 @@ pub fn verdict(results: &Results, row: &SearchRow) -> Verdict {
     let has_result =
         |it: &Search| matches!(it.state(), SearchState::Found(_) | SearchState::NoRate(_));
     let leads = |one: &Search, other: &Search| {
-        let luckiest = other.successes().max().unwrap_or(0);
-        one.rate().unwrap_or(0) as f64 > LEAD_MIN * luckiest as f64
+        one.rate().unwrap_or(0) as f64 > LEAD_MIN * other.rate().unwrap_or(0) as f64
     };
     let is_fair = !caveats(results, row).withheld.contains(&Kind::Rate);
     if !is_fair || !has_result(&first.search) || !has_result(&row.search) {

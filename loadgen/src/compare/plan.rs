@@ -170,7 +170,7 @@ fn configurations_of(
 ) -> Result<Vec<Configuration>, Error> {
     let mut all: Vec<Configuration> = Vec::new();
     for varied in combinations {
-        let mut label = label(varied);
+        let mut label = label(fixed, varied);
         if all.iter().any(|other| other.label == label) {
             label = format!("{label} #{}", all.len() + 1);
         }
@@ -204,13 +204,13 @@ fn equalize(all: &mut [Configuration]) {
     }
 }
 
-fn label(varied: &[(&str, &str)]) -> String {
+fn label(fixed: &[(&str, &str)], varied: &[(&str, &str)]) -> String {
     let part = |(key, value): &(&str, &str)| match *key {
         "broker" => broker_name(value).to_owned(),
         _ => format!("{key}={value}"),
     };
     if varied.is_empty() {
-        "the broker".into()
+        value_of(fixed, "broker").map_or("ringlog", broker_name).into()
     } else {
         varied.iter().map(part).collect::<Vec<_>>().join(" ")
     }

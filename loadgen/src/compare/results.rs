@@ -308,11 +308,11 @@ impl Results {
             || self.searches.iter().any(|it| matches!(it.search.state(), SearchState::Failed(_)))
     }
 
-    /// The lowest rate that a search has found in this workload. Without one, it is the lowest rate
+    /// The lowest rate that a search reached in this workload. Without one, it is the lowest rate
     /// that a configuration has sustained at full load.
     pub fn slowest_rate(&self, workload: &str) -> Option<f64> {
         let searches = self.searches.iter().filter(|row| row.workload == workload);
-        if let Some(rate) = searches.filter_map(|row| row.search.rate()).min() {
+        if let Some(rate) = searches.filter_map(|row| row.search.candidate()).min() {
             return Some(rate as f64);
         }
         let rows = self.rows().filter(|(case, _)| case.workload == workload && case.rate == 0);

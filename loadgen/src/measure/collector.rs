@@ -14,7 +14,7 @@ use super::meter::{Meter, Second, nanos};
 use crate::options::Options;
 
 /// A run that misses its goal still measures for this part of its time, to show by how much.
-const SHORTEST_RUN: f64 = 0.25;
+const SHORTEST_RUN: f64 = 0.1;
 
 /// A second that a worker has closed.
 pub struct Closed {

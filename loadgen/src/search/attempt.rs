@@ -8,7 +8,7 @@ use crate::measure::summary::DISK_LAG_SECONDS_MAX;
 use crate::report::{Report, grouped, time};
 
 /// The producers' queues count as growing if they end this many seconds above the median latency.
-/// In a run of 40 s, that reveals an overload of about 1 %, however generous the goal is.
+/// In a run of 120 s, that reveals an overload of about 0.5 %, however generous the goal is.
 const QUEUE_GROWTH_SECONDS_MAX: f64 = 0.25;
 
 /// Why a rate does not count.

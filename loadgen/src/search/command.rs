@@ -20,7 +20,7 @@ pub fn run(options: &Options) -> Result<Summary, Error> {
         say!("search: full load for {} s", options.warmup + options.seconds().unwrap_or_default());
     }
     let report = crate::run::run(&full_load)?.into_result()?;
-    let mut search = Search::new(options, report.sustained_rate() as u64);
+    let mut search = Search::new(options, report.sustained_rate());
     while search.advance(name, options, |options| crate::run::run(&options)) {}
 
     let status = match search.state() {
