@@ -60,7 +60,8 @@ fn a_search_reports_what_it_has_after_ctrl_c() {
 fn a_comparison_that_runs_out_of_time_says_so_and_still_has_equal_rates() {
     let site = site_with(2000);
     let line = "compare --vary broker=a@HERE,b@HERE --with partitions=1 --with producers=1 \
-                --with warmup=0 --duration 0.5 --rounds 1 --p99-goal 1m --time-limit 1.5 --output o";
+                --with warmup=0 --duration 0.5 --rounds 1 --p99-goal 1m --time-limit 1.5 \
+                --output o";
     let text = output(site.start(line), 3);
     assert_has(&text, "sticky, search for b, run 1: ");
     assert_has(&text, "The search for the highest rate of a reached --time-limit.");

@@ -419,7 +419,8 @@ fn fetch(node: &Broker, _: i16, request: fetch::FetchRequest) -> impl Message {
         for topic in &request.topics {
             let mut partitions = Vec::new();
             for asked in &topic.partitions {
-                let log = &state.logs[asked.partition as usize];
+                // A fetch can wait until the next run has created a smaller topic.
+                let Some(log) = state.logs.get(asked.partition as usize) else { continue };
                 let end = log.end(request.isolation_level);
                 let bytes_max = asked.partition_max_bytes as usize;
                 let records = log.read(asked.fetch_offset, end, bytes_max);
