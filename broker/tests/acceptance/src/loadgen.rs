@@ -23,16 +23,13 @@ pub struct Arguments {
     /// Only compare with Kafka's Java clients, which needs a quiet machine
     #[arg(long)]
     java: bool,
-    /// Leave out the comparison without keys
-    #[arg(long, requires = "java")]
-    only_keyed: bool,
 }
 
 /// Runs the suite.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let mut promises = Promises::default();
     if arguments.java {
-        java::run(place, arguments.only_keyed, &mut promises)?;
+        java::run(place, &mut promises)?;
     } else {
         failover(place, &mut promises)?;
         compare(place)?;

@@ -43,7 +43,7 @@ struct Load {
 }
 
 /// Runs the comparisons on both brokers.
-pub fn run(place: &Place, only_keyed: bool, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     for (name, kind) in [("Ringlog", Kind::Ringlog { shards: 1 }), ("Kafka", Kind::Kafka)] {
         promises.part = name;
         let folder = TemporaryFolder::new(place.work(), "java-broker")?;
@@ -63,10 +63,8 @@ pub fn run(place: &Place, only_keyed: bool, promises: &mut Promises) -> Result<(
         let high = compare(place, address, HIGH, promises)?;
         let low = compare(place, address, LOW, promises)?;
         promises.at_least("growth of Java's batches with the rate", high / low, 1.5, "times");
-        if !only_keyed {
-            Connection::open(address)?.create("sticky", 100, "")?;
-            compare(place, address, STICKY, promises)?;
-        }
+        Connection::open(address)?.create("sticky", 100, "")?;
+        compare(place, address, STICKY, promises)?;
         server.stop()?;
     }
     Ok(())
