@@ -4,9 +4,9 @@
 //! rate that meets the goal and one that misses it, and then halves the gap. It comes from above
 //! because a miss is quick: such a run ends once too many of its messages have been late.
 //!
-//! Invariant: a rate that is found has met the goal in a whole run, and the two rates above it
-//! have missed it. So one unlucky run costs at most one level. Only a miss that was not the
-//! broker's fault gets a second try.
+//! Invariant: a rate that is found has met the goal in each window of a run, no lower rate has
+//! missed it, and the next higher one has. Only a miss that was not the broker's fault gets a
+//! second try, because a broker with rare pauses meets any goal if it may try often enough.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -32,9 +32,9 @@ const LEVELS_PER_DECADE: f64 = 40.0;
 const LEVEL_MIN: i32 = 80;
 /// The longest stride halves or doubles the rate.
 const STRIDE_MAX: i32 = 12;
-/// A run of a search lasts this many times the `--duration`. The default of 40 s ends just after
+/// A run of a search has this many windows of `--duration`. One window of 40 s would end just after
 /// Linux has begun to write its page cache back, and before most of a broker's periodic work.
-const DURATION_FACTOR: f64 = 3.0;
+pub const WINDOWS_PER_RUN: f64 = 3.0;
 /// By default, a search may take as long as this many whole runs.
 const TIME_LIMIT_RUNS: f64 = 12.0;
 
@@ -110,7 +110,7 @@ pub struct Search {
 impl Search {
     /// Begins a search with the goal and the time limit of `options`.
     pub fn new(options: &Options, full_load_rate: f64) -> Search {
-        let run_seconds = options.warmup + DURATION_FACTOR * options.seconds().unwrap_or_default();
+        let run_seconds = options.warmup + WINDOWS_PER_RUN * options.seconds().unwrap_or_default();
         // Each run also creates and deletes its topics.
         let default_limit = (TIME_LIMIT_RUNS * run_seconds).max(600.0);
         Search {
@@ -160,7 +160,6 @@ impl Search {
             (Some(low), None) => low + stride(low),
             (None, Some((high, _))) if high > LEVEL_MIN => high - stride(high),
             (Some(low), Some((high, _))) if high - low > 1 => low.midpoint(high),
-            (Some(_), Some((high, _))) if self.miss_at(rate_at(high + 1)).is_none() => high + 1,
             (_, Some((_, miss))) if !miss.is_of_broker() => return SearchState::Limited(miss),
             (None, Some((_, miss))) => return SearchState::NoRate(miss),
             (Some(low), Some(_)) => return SearchState::Found(rate_at(low)),
@@ -281,10 +280,12 @@ mod tests {
     }
 
     #[test]
-    fn one_unlucky_run_costs_at_most_one_level() {
+    fn the_result_lies_below_every_rate_that_has_missed() {
         for unlucky in (LEVEL_MIN..=120).map(rate_at) {
             let broker = |rate, _| (rate > 1000 || rate == unlucky).then_some(Miss::Latency);
-            assert!(search(1700, broker).rate() >= Some(944), "{unlucky}");
+            let search = search(1700, broker);
+            let found = search.rate().unwrap();
+            assert!(search.attempts.iter().all(|it| it.miss.is_none() == (it.rate <= found)));
         }
     }
 

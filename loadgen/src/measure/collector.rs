@@ -12,6 +12,7 @@ use super::hdr_log::HdrLog;
 use super::live::Live;
 use super::meter::{Meter, Second, nanos};
 use crate::options::Options;
+use crate::search::WINDOWS_PER_RUN;
 
 /// A run that misses its goal still measures for this part of its time, to show by how much.
 const SHORTEST_RUN: f64 = 0.1;
@@ -38,6 +39,8 @@ pub struct Collector<'a> {
     pub warm_up: Second,
     /// The sum of all later seconds.
     pub measured: Second,
+    /// In a search, the sum of the current window, or of the one that has missed the goal.
+    window: Second,
 }
 
 impl<'a> Collector<'a> {
@@ -52,25 +55,46 @@ impl<'a> Collector<'a> {
             log,
             warm_up: Second::default(),
             measured: Second::default(),
+            window: Second::default(),
         }
     }
 
-    /// Whether this is a run of a search that may end, because so many messages were late that the
-    /// rest cannot save its p99.
-    pub fn has_missed_goal(&self) -> bool {
+    /// The length of a window in seconds, if this is a run of a search.
+    fn window_seconds(&self) -> Option<f64> {
+        let is_search = self.options.search.p99_goal.is_some() && self.options.producing.rate > 0;
+        self.options.seconds().filter(|_| is_search).map(|it| (it / WINDOWS_PER_RUN).ceil())
+    }
+
+    /// The window in which so many messages were late that the rest cannot save its p99.
+    pub fn missed_window(&self) -> Option<&Second> {
         let Options { search, producing, consuming, .. } = self.options;
-        let (Some(goal_ms), Some(seconds), 1..) =
-            (search.p99_goal, self.options.seconds(), producing.rate)
-        else {
-            return false;
+        let goal = nanos(search.p99_goal? / 1e3);
+        let messages = (self.window_seconds()? * producing.rate as f64) as u64;
+        let has_missed = |Meter { latencies, .. }: &Meter, expected: u64| {
+            let late = latencies.len() - latencies.count_between(0, goal);
+            100 * late > expected.max(latencies.len())
         };
-        let late = |Meter { latencies, .. }: &Meter| {
-            (latencies.len() - latencies.count_between(0, nanos(goal_ms / 1e3))) as f64
-        };
-        let late_for_group = late(&self.measured.end_to_end) / consuming.groups.max(1) as f64;
-        let allowed = 0.01 * seconds * producing.rate as f64;
-        self.reached.iter().all(|number| *number as f64 + 1.0 >= SHORTEST_RUN * seconds)
-            && late(&self.measured.produce).max(late_for_group) > allowed
+        (has_missed(&self.window.produce, messages)
+            || has_missed(&self.window.end_to_end, messages * consuming.groups as u64))
+        .then_some(&self.window)
+    }
+
+    /// Whether this is a run of a search that may end, because it has missed its goal.
+    pub fn has_missed_goal(&self) -> bool {
+        let shortest = SHORTEST_RUN * self.options.seconds().unwrap_or_default();
+        self.missed_window().is_some() && self.reached.iter().all(|it| *it as f64 + 1.0 >= shortest)
+    }
+
+    fn add_to_window(&mut self, number: i64, second: &Second) {
+        let Some(length) = self.window_seconds().filter(|_| number >= 0) else { return };
+        let is_early = (number as f64) < SHORTEST_RUN * WINDOWS_PER_RUN * length;
+        if self.missed_window().is_some() && !is_early {
+            return;
+        }
+        if number % length as i64 == 0 {
+            self.window = Second::default();
+        }
+        self.window.add(second);
     }
 
     /// Takes a second of one worker.
@@ -81,6 +105,7 @@ impl<'a> Collector<'a> {
         while let Some(first) = self.pending.first_entry().filter(|it| *it.key() <= slowest) {
             let (number, second) = first.remove_entry();
             if number < 0 { &mut self.warm_up } else { &mut self.measured }.add(&second);
+            self.add_to_window(number, &second);
             let meters = match (self.options.has_producers(), self.options.consuming.groups) {
                 (true, 0) => vec![("produce", &second.produce)],
                 (true, _) => vec![("produce", &second.produce), ("end-to-end", &second.end_to_end)],
@@ -102,6 +127,24 @@ impl<'a> Collector<'a> {
 mod tests {
     use super::*;
     use crate::measure::meter::{DueTimes, MILLISECOND};
+
+    #[test]
+    fn a_search_judges_each_third_of_a_run_by_itself() {
+        let mut options = crate::workload::resolve(&["--json", "--p99-goal=100"], &[]).unwrap();
+        (options.producing.rate, options.duration) = (100, Some(30.0));
+        let has_missed = |stalls: [i64; 2]| {
+            let mut collector = Collector { reached: vec![-9], ..Collector::new(&options, None) };
+            for number in 0..30 {
+                let mut second = Second::default();
+                second.produce.arrived(MILLISECOND, &DueTimes::at(0, 94), 9);
+                let millis = if stalls.contains(&number) { 500 } else { 1 };
+                second.produce.arrived(millis * MILLISECOND, &DueTimes::at(0, 6), 9);
+                collector.take(Closed { worker: 0, number, second, is_last: false });
+            }
+            collector.has_missed_goal()
+        };
+        assert_eq!([[5, 15], [11, 15]].map(has_missed), [false, true]);
+    }
 
     #[test]
     fn a_second_has_the_samples_of_all_workers_and_waits_only_for_those_that_run() {

@@ -92,6 +92,11 @@ impl Report {
             host: Host::here(),
             version: machine::VERSION.into(),
         };
+        if let Some(window) = seen.missed_window() {
+            report.work.latency = Latency::of(&window.produce.latencies);
+            report.end_to_end_latency = Latency::of(&window.end_to_end.latencies);
+            report.own_delay = Latency::of(&window.own_delay.latencies);
+        }
         report.are_consumers_behind =
             report.has_slow_consumers(f64::from(options.consuming.max_wait_ms) / 1e3);
         // The generator measures its own delay only for producers.

@@ -65,7 +65,7 @@ pub struct Attempt {
     pub rate: u64,
     /// How long the run has measured. One that could no longer meet the goal was cut short.
     pub seconds: f64,
-    /// The median of [`Report::longest_latency`].
+    /// The median of [`Report::longest_latency`], in the whole run or in the window that missed.
     pub p50_ms: f64,
     /// Its p99.
     pub p99_ms: f64,
