@@ -335,6 +335,18 @@ fn a_certificate_of_version_1_is_an_authority_only_if_it_is_self_signed() {
 }
 
 #[test]
+fn a_certificate_that_only_java_accepts_shows_in_health() {
+    let site = Site::new();
+    let broker = site.launch(&[REQUIRED]).start();
+    let client = site.authority.client(Some(&site.authority.subordinate("app").key_store()));
+    eventually("a warning", || {
+        assert!(!is_served(broker.address, &client));
+        let (status, health) = broker.get("/health");
+        (status == 200 && health.contains("CA:TRUE")).then_some(())
+    });
+}
+
+#[test]
 fn a_certificate_of_version_1_is_verified_like_any_other() {
     let site = Site::new();
     let authority = &site.authority;

@@ -39,6 +39,11 @@ pub enum CloseReason {
 }
 
 impl CloseReason {
+    /// Whether the peer has shown a kind of certificate that only Java accepts.
+    pub fn is_unsupported_certificate(self) -> bool {
+        matches!(self, CloseReason::Tls(why) if crate::tls::UNSUPPORTED.contains(&why))
+    }
+
     /// The error, where there is one.
     pub fn error(self) -> Option<io::Error> {
         match self {

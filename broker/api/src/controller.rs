@@ -58,6 +58,8 @@ pub struct Call<'a> {
     pub alive: Option<i32>,
     /// A broker whose id another process has tried to register.
     pub suspect: Option<i32>,
+    /// The error codes in the response to an administrative request, with the request's API.
+    pub errors: Option<(&'static ringlog_wire::api::Api, Vec<ErrorCode>)>,
 }
 
 /// The result of a handler. The responses are whole frames.
@@ -85,7 +87,17 @@ impl<'a> Call<'a> {
         wall_ms: i64,
         new_uuid: fn() -> Uuid,
     ) -> Call<'a> {
-        Call { node, policy, node_users, now_ms, wall_ms, new_uuid, alive: None, suspect: None }
+        Call {
+            node,
+            policy,
+            node_users,
+            now_ms,
+            wall_ms,
+            new_uuid,
+            alive: None,
+            suspect: None,
+            errors: None,
+        }
     }
 
     /// Runs a decision of the active controller that can fail.
@@ -117,7 +129,10 @@ impl<'a> Call<'a> {
     ) -> Handled {
         let body = read(request)?;
         match self.try_decide(|it, now_ms, out| Ok(decision(it, now_ms, &body, out))) {
-            Ok(response) => self.decided(request, &response),
+            Ok(response) => {
+                self.errors = Some((request.api, response.errors()));
+                self.decided(request, &response)
+            }
             Err(_) => Ok(Answer::NotActive),
         }
     }
@@ -457,5 +472,6 @@ fn alter_configs(call: &mut Call<'_>, request: &Request<'_>, changes: ConfigChan
     });
     let Ok(results) = results else { return Ok(Answer::NotActive) };
     let reply = config_results::reply(request.reply_to(), named.into_iter().zip(results));
+    call.errors = Some((request.api, reply.errors));
     Ok(Answer::WhenCommitted(reply.bytes))
 }

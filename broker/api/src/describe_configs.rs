@@ -57,7 +57,9 @@ pub fn handle_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handl
             }
         }
     };
-    Ok(Answer::Now(reply(request, &body, describe).bytes))
+    let Reply { bytes, errors, .. } = reply(request, &body, describe);
+    call.errors = Some((request.api, errors));
+    Ok(Answer::Now(bytes))
 }
 
 /// Encodes each result at once, because it takes far less memory that way.

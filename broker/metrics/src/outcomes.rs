@@ -54,7 +54,14 @@ pub fn may_be_fixed_limit(api: &Api, code: ErrorCode) -> bool {
         | ErrorCode::StreamsInvalidTopology => true,
         ErrorCode::PolicyViolation => *api != api::delete_records::API,
         ErrorCode::InvalidRequest => {
-            [api::delete_acls::API, api::alter_share_group_offsets::API].contains(api)
+            let limited = [
+                api::alter_configs::API,
+                api::alter_share_group_offsets::API,
+                api::delete_acls::API,
+                api::describe_configs::API,
+                api::incremental_alter_configs::API,
+            ];
+            limited.contains(api)
                 || Watched::find(api.key).is_some_and(|it| it.coordinator == GROUPS)
         }
         _ => false,

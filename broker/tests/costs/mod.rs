@@ -19,6 +19,7 @@ use ringlog_wire::{ErrorCode, Uuid, Writer};
 
 use self::node::{Node, REQUEST_BYTES_MAX, exchange, frame, last};
 use crate::common::client::produce_request;
+use crate::common::process::Launch;
 use crate::common::{Broker, Client, Options, records, wait_until};
 use crate::configs;
 
@@ -103,6 +104,39 @@ fn a_refusal_at_a_fixed_limit_shows_in_health_and_in_the_log() {
         });
     }
     wait_until("a line", || !node.process.lines_with("has refused JoinGroup of").is_empty());
+}
+
+#[test]
+fn the_controller_reports_its_fixed_limits_too() {
+    let node = Node::start(true);
+    let long_name = frame(&api::incremental_alter_configs::API, 1, &mut |path, field| match (
+        last(path),
+        field,
+    ) {
+        (_, Field::Length(it)) => *it = 1,
+        ("resource_type", Field::Integer(it)) => *it = configs::BROKER.into(),
+        ("name" | "value", Field::Text(it)) => *it = "x".repeat(2000),
+        _ => {}
+    });
+    wait_until("a warning", || {
+        exchange(&mut Client::connect(node.controller), &long_name);
+        node.process.get("/health").1.contains("IncrementalAlterConfigs with INVALID_REQUEST")
+    });
+}
+
+#[test]
+fn an_automatic_creation_beyond_a_limit_shows_in_health() {
+    let flags = "--shards 1 --memory 64M --set num.partitions=20000";
+    let broker = Launch { flags, ..Launch::default() }.start();
+    let request = frame(&api::metadata::API, 1, &mut |_, field| match field {
+        Field::Length(it) => *it = 1,
+        Field::Text(it) => *it = "new".into(),
+        _ => {}
+    });
+    wait_until("a warning", || {
+        exchange(&mut broker.client(), &request);
+        broker.get("/health").1.contains("CreateTopics with POLICY_VIOLATION")
+    });
 }
 
 #[test]

@@ -20,18 +20,26 @@ pub fn explain(error: &Error) -> &'static str {
 const NOTHING_IN_COMMON: &str = "the two sides have no TLS version, cipher suite or signature \
                                  algorithm in common";
 
+const AUTHORITY_AS_LEAF: &str =
+    "the certificate is an authority's (CA:TRUE), and is not itself in the trust store";
+const WEAK_SIGNATURE: &str =
+    "the certificate is signed with an algorithm that Ringlog refuses, such as SHA-1";
+const UNREADABLE: &str =
+    "the peer's certificate is malformed, or uses an algorithm that is not supported";
+
+/// The reasons for refusing a certificate that Java may accept.
+pub(crate) const UNSUPPORTED: [&str; 3] = [AUTHORITY_AS_LEAF, WEAK_SIGNATURE, UNREADABLE];
+
 /// The reason for `error`, if it is about a kind of certificate that Java accepts.
 pub(super) fn of_unsupported(error: &Error) -> Option<&'static str> {
     use CertificateError::*;
     let Error::InvalidCertificate(error) = error else { return None };
     match error {
         // rustls passes this error of its verifier on without a variant of its own.
-        Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => Some(
-            "the certificate is an authority's (CA:TRUE), and is not itself in the trust store",
-        ),
-        UnsupportedSignatureAlgorithmContext { .. } => {
-            Some("the certificate is signed with an algorithm that Ringlog refuses, such as SHA-1")
+        Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
+            Some(AUTHORITY_AS_LEAF)
         }
+        UnsupportedSignatureAlgorithmContext { .. } => Some(WEAK_SIGNATURE),
         _ => None,
     }
 }
@@ -53,7 +61,7 @@ fn of_certificate(error: &CertificateError) -> &'static str {
             "the extended key usage of the peer's certificate does not allow this use. A broker's \
              certificate needs both serverAuth and clientAuth"
         }
-        _ => "the peer's certificate is malformed, or uses an algorithm that is not supported",
+        _ => UNREADABLE,
     }
 }
 

@@ -29,6 +29,7 @@ pub use rustls;
 
 pub use self::certificate::Certificate;
 pub use self::client::ClientTls;
+pub(crate) use self::failure::UNSUPPORTED;
 pub use self::failure::explain;
 pub use self::material::{Material, SETTINGS, SettingError, ValueError, check_setting};
 pub use self::server::ServerTls;

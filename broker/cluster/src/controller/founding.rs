@@ -199,7 +199,7 @@ impl Service for FoundingThread {
     fn drained(&mut self, _: &mut Core<()>, _: ConnId) {}
 
     fn closed(&mut self, core: &mut Core<()>, conn: ConnId, why: CloseReason) {
-        self.inbound.log_tls_failure(conn, why);
+        self.inbound.log_tls_failure(core.steady_ms(), conn, why);
         self.inbound.forget(conn);
         for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
             link.closed(core.now(), why);

@@ -219,7 +219,10 @@ impl Inbound {
     }
 
     /// Logs the end of a connection if TLS has failed on it.
-    pub fn log_tls_failure(&mut self, conn: ConnId, why: CloseReason) {
+    pub fn log_tls_failure(&mut self, now_ms: i64, conn: ConnId, why: CloseReason) {
+        if why.is_unsupported_certificate() {
+            self.report(now_ms, conn, Lack::FixedLimit, &why);
+        }
         if matches!(why, CloseReason::Tls(_)) {
             self.log_close(conn, &why);
         }
@@ -429,8 +432,7 @@ impl Inbound {
         self.refuse_for(core, conn, Lack::ControllerConnections, "it is not a node");
     }
 
-    /// Such a refusal is only a warning. Applications do not use this listener, and a node that
-    /// cannot reach its controller reports that itself.
+    /// Closes a connection, and [reports](Inbound::report) what it has lacked.
     pub fn refuse_for<M: Send + 'static>(
         &mut self,
         core: &mut Core<M>,
@@ -438,12 +440,17 @@ impl Inbound {
         lack: Lack,
         why: &str,
     ) {
-        if let Some(peer) = self.group(conn).sessions.get(&conn).map(|it| it.peer.ip()) {
-            let whom = format_args!("{peer} ({why})");
-            self.refusals.note(core.steady_ms(), lack, Fault::Client, &whom);
-        }
+        self.report(core.steady_ms(), conn, lack, &why);
         self.forget(conn);
         core.abort(conn);
+    }
+
+    /// Such a refusal is only a warning. Applications do not use this listener, and a node that
+    /// cannot reach its controller reports that itself.
+    pub fn report(&mut self, now_ms: i64, conn: ConnId, lack: Lack, why: &dyn Display) {
+        if let Some(peer) = self.group(conn).sessions.get(&conn).map(|it| it.peer.ip()) {
+            self.refusals.note(now_ms, lack, Fault::Client, &format_args!("{peer} ({why})"));
+        }
     }
 
     /// Drops the state of a connection that has ended.

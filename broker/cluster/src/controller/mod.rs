@@ -476,7 +476,7 @@ impl Service for ControllerThread {
     fn drained(&mut self, _: &mut ControllerCore, _: ConnId) {}
 
     fn closed(&mut self, core: &mut ControllerCore, conn: ConnId, why: CloseReason) {
-        self.requests.inbound.log_tls_failure(conn, why);
+        self.requests.inbound.log_tls_failure(core.steady_ms(), conn, why);
         let is_refused =
             why.error().is_some_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
         let leader = self.peers.leader_at(conn, &self.node.quorum);

@@ -13,6 +13,7 @@ use ringlog_controller::decisions::ControllerNode;
 use ringlog_metadata::access::{Authorizer, Principal};
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::{Image, Position};
+use ringlog_metrics::outcomes::may_be_fixed_limit;
 use ringlog_metrics::refusals::Lack;
 use ringlog_net::link::Link;
 use ringlog_shard::ConnId;
@@ -139,7 +140,13 @@ impl Requests {
                 } else {
                     run_if_allowed(&mut call, &request)
                 }?;
-                let Call { alive, suspect, .. } = call;
+                let Call { alive, suspect, errors, .. } = call;
+                if let Some((api, codes)) = errors
+                    && let Some(code) = codes.iter().find(|it| may_be_fixed_limit(api, **it))
+                {
+                    let why = format_args!("{} with {}", api.name, code.name());
+                    self.inbound.report(now_ms, frame.conn, Lack::FixedLimit, &why);
+                }
                 self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));
                 let client_id = request.client_id.filter(|_| self.inbound.is_node(frame.conn));
                 probes.identify(frame.conn, alive.or(client_id.and_then(Link::node_of)));

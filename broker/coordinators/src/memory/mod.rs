@@ -156,10 +156,14 @@ impl Meter {
 
     /// Like [`Meter::has_room`], and keeps a refusal for [`Memory::take_refusal`].
     pub fn admit(&self, name: &str, claim: Claim, bytes: usize) -> bool {
-        let ledger = &mut *self.memory.0.borrow_mut();
-        let Err(reason) = ledger.policy.admit(claim, bytes) else { return true };
-        ledger.refusal = Some(Refusal { kind: self.kind, name: name.into(), reason });
-        false
+        let verdict = self.memory.0.borrow().policy.admit(claim, bytes);
+        verdict.inspect_err(|reason| self.note_refusal(name, *reason)).is_ok()
+    }
+
+    /// Keeps a refusal for [`Memory::take_refusal`].
+    pub fn note_refusal(&self, name: &str, reason: Reason) {
+        let refusal = Refusal { kind: self.kind, name: name.into(), reason };
+        self.memory.0.borrow_mut().refusal = Some(refusal);
     }
 
     /// Counts a new group, transactional id or share partition.

@@ -26,6 +26,8 @@ pub(crate) enum Claim {
 pub enum Reason {
     /// One group would be too large.
     GroupTooLarge,
+    /// The record of one transaction would be too large, however much memory is free.
+    TooManyPartitions,
     /// The limit is reached, so nothing new is admitted.
     Full,
     /// The reserve for existing state is used up too.
@@ -36,6 +38,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Reason::GroupTooLarge => "it is too large",
+            Reason::TooManyPartitions => "its transaction has too many partitions",
             Reason::Full => "no new one fits",
             Reason::ReserveUsedUp => "even existing ones cannot grow",
         })

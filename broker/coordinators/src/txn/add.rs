@@ -181,6 +181,7 @@ impl Transactions {
         if after.partition_count() > PARTITIONS_PER_TRANSACTION_MAX
             || record_bytes(&id, &after.partitions) > RECORD_BYTES_MAX
         {
+            self.meter.note_refusal(&id, memory::Reason::TooManyPartitions);
             // The record would be too large. Clients of transaction version 1 get Kafka's error for
             // that; those of version 2 can abort and continue.
             return Err(match version {

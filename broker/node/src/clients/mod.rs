@@ -214,6 +214,10 @@ impl Clients {
             self.census.of(session.listener).closed += 1;
             self.input.left(conn, &session);
             cx.readers.closed(conn);
+            if why.is_unsupported_certificate() {
+                let whom = format_args!("{} ({why})", session.peer.ip());
+                cx.refused(Lack::FixedLimit, Fault::Client, &whom);
+            }
             if matches!(why, CloseReason::Tls(_)) && cx.log_limiter.allow() {
                 tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");
             }

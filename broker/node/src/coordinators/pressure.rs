@@ -54,15 +54,16 @@ impl Coordinators {
     /// Reports the refusal of the last step, if it had one.
     pub(super) fn report_refusal(&self, cx: &mut Context<'_>) {
         let Some(Refusal { kind, name, reason }) = self.memory.take_refusal() else { return };
-        let fault = match reason {
-            Reason::GroupTooLarge => Fault::Client,
-            Reason::Full | Reason::ReserveUsedUp => Fault::Broker,
+        let (lack, fault) = match reason {
+            Reason::GroupTooLarge => (Lack::CoordinatorMemory, Fault::Client),
+            Reason::TooManyPartitions => (Lack::FixedLimit, Fault::Client),
+            Reason::Full | Reason::ReserveUsedUp => (Lack::CoordinatorMemory, Fault::Broker),
         };
         let what = match kind {
             Kind::Groups => "the group",
             Kind::Transactions => "the transactional id",
             Kind::Shares => "a share partition of the group",
         };
-        cx.refused(Lack::CoordinatorMemory, fault, &format_args!("{what} {name} ({reason})"));
+        cx.refused(lack, fault, &format_args!("{what} {name} ({reason})"));
     }
 }

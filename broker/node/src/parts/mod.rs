@@ -450,6 +450,9 @@ impl Parts {
                 self.carry_out(cx, to, after(cx.world, envelope, result));
             }
             Some(Forwarder::AutoCreation { names, .. }) => {
+                if result == Err(Failure::Backlog) {
+                    cx.refused(Lack::ControllerQueue, Fault::Client, &"a client's new topic");
+                }
                 for name in &names {
                     self.auto_creations.remove(name);
                 }

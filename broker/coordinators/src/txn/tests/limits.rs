@@ -64,6 +64,8 @@ fn a_transaction_has_so_many_partitions_and_no_more() {
     let mut fixture = Fixture::of(at(State::Empty));
     let told = fixture.verify(producer(PID, 5), &wanted, true);
     assert!(told.starts_with("Verify a-0:TRANSACTION_ABORTABLE a-1:TRANSACTION_ABORTABLE"));
+    let reported = fixture.machine.meter.memory.take_refusal().map(|it| it.reason);
+    assert_eq!(reported, Some(crate::memory::Reason::TooManyPartitions));
     let told = fixture.add(3, producer(PID, 5), &wanted);
     assert!(told.starts_with("AddPartitions a-0:UNKNOWN_SERVER_ERROR"));
     let told = fixture.add(3, producer(PID, 5), &wanted[1..]);
