@@ -74,8 +74,8 @@ use self::steps::run_steps;
 /// registry, the membership and controller threads, and the files that helpers open for a moment.
 const DESCRIPTORS_FIXED: u64 = 104;
 /// The descriptors reserved for each shard: its rings, journals and wake-up descriptors. Each
-/// listener adds one, and each further log directory two.
-const DESCRIPTORS_PER_SHARD: u64 = 17;
+/// listener adds one, and each further log directory four.
+const DESCRIPTORS_PER_SHARD: u64 = 19;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -240,7 +240,7 @@ fn log_serving(config: &Config, backend: Backend, partitions: usize, elapsed: Du
         io_backend = backend.name(),
         durability = config.durability.name(),
         memory = config.memory_per_shard * config.shards as u64,
-        journal_size = config.journal_bytes,
+        journal_size = config.journal_sizes.burst,
         partitions,
         elapsed_ms = elapsed.as_millis() as u64,
         data_dir = config.data_dir.display().to_string(),
@@ -284,7 +284,7 @@ fn connection_limits(config: &Config) -> connections::Limits {
     let wanted = config.defaults.max_connections as u64;
     let files = probe::raise_open_files();
     let per_shard =
-        DESCRIPTORS_PER_SHARD + (config.listeners.len() + 2 * (config.log_dirs.len() - 1)) as u64;
+        DESCRIPTORS_PER_SHARD + (config.listeners.len() + 4 * (config.log_dirs.len() - 1)) as u64;
     let fixed = DESCRIPTORS_FIXED + config.tier.descriptors() + per_shard * config.shards as u64;
     let http = |files| ringlog_console::connections_max(files) as u64;
     let room = files.saturating_sub(fixed + http(files)).max(files / 2);

@@ -218,7 +218,7 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_IO", help_heading = STORAGE)]
     pub io: Option<Io>,
     /// The size of each shard's journal, from 64K to 1G, or 0 for none. A larger journal gives many
-    /// partitions larger writes [default: a quarter of a shard's memory, at most 256M]
+    /// partitions larger writes [default: by the memory, at most 256M, and more in a burst]
     #[arg(long, env = "RINGLOG_JOURNAL_SIZE", value_name = "SIZE", help_heading = STORAGE)]
     pub journal_size: Option<String>,
     /// The bucket for tiered storage: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY.

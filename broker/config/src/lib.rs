@@ -42,6 +42,7 @@ use ringlog_metadata::topic_config::{ConfigSources, DURABILITY};
 use ringlog_metadata::{describe, rules};
 use ringlog_partition::datadir::User;
 use ringlog_storage::LogConfig;
+use ringlog_storage::journal::Sizes;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
 use self::cluster::ControllerConfig;
@@ -116,8 +117,8 @@ pub struct Config {
     pub durability: DurabilityFlag,
     /// Whether segments use direct or buffered I/O.
     pub io: Io,
-    /// The bytes of one journal, in whole blocks. With 0, the shards have no journals.
-    pub journal_bytes: u64,
+    /// The sizes of one journal.
+    pub journal_sizes: Sizes,
     /// Whether the node's threads use io_uring or epoll.
     pub io_backend: IoBackend,
     /// How fetched records are sent: from memory or with zero-copy sends.
@@ -442,11 +443,13 @@ impl Config {
         let mut statics = static_settings(&sources, &defaults, &mut report);
         let tier = tier::resolve(&sources, is_broker, &mut statics, &mut report);
         let Sources { flags, mut origins, .. } = sources;
+        let journals = (shards * directories.log_dirs.len()).max(1) as u64;
+        let page_cache = machine.memory_bytes.saturating_sub(memory) / journals;
         let memory = memory::per_shard(memory, shards);
         let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
         let memory_per_dir = memory_per_shard / directories.log_dirs.len().max(1) as u64;
-        let journal = journal_bytes(flags.journal_size.as_deref(), memory_per_dir);
-        let journal_bytes = report.check(origins.of("--journal-size"), journal).unwrap_or_default();
+        let journal = journal_sizes(flags.journal_size.as_deref(), memory_per_dir, page_cache);
+        let journal_sizes = report.check(origins.of("--journal-size"), journal).unwrap_or_default();
         let coalesce = coalesce_time(flags.coalesce_micros);
         let coalesce = report.check(origins.of("--coalesce-micros"), coalesce).unwrap_or_default();
         if !report.problems.is_empty() {
@@ -472,7 +475,7 @@ impl Config {
             cpus,
             durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),
             io: flags.io.unwrap_or(Io::Auto),
-            journal_bytes,
+            journal_sizes,
             io_backend: flags.io_backend.unwrap_or(IoBackend::Auto),
             fetch_path: flags.fetch_path.unwrap_or(FetchPath::Auto),
             memory_per_shard,
@@ -610,11 +613,16 @@ pub fn parse_bytes(text: &str) -> Result<u64, InvalidValue> {
     digits.parse::<u64>().ok().and_then(|n| n.checked_mul(1 << shift)).ok_or_else(malformed)
 }
 
-/// The size of one journal. Its records stay in memory too, so the default follows the memory.
-fn journal_bytes(given: Option<&str>, memory_per_dir: u64) -> Result<u64, InvalidValue> {
-    let bytes = given.map_or(Ok((memory_per_dir / 4).min(256 << 20)), parse_bytes)?;
+/// The sizes of one journal, from its part of the broker's `memory` and of the `page_cache`, in
+/// bytes. Its records stay in memory too. And Linux begins to write them back when they take a
+/// tenth of the page cache.
+fn journal_sizes(given: Option<&str>, memory: u64, page_cache: u64) -> Result<Sizes, InvalidValue> {
+    let Some(bytes) = given.map(parse_bytes).transpose()? else {
+        let burst = (page_cache / 10).clamp(memory / 16, memory / 3).min(2 << 30);
+        return Ok(Sizes { usual: burst.min(memory / 4).min(256 << 20), burst });
+    };
     if bytes == 0 || (64 << 10..=1 << 30).contains(&bytes) {
-        Ok(bytes.next_multiple_of(ringlog_storage::BLOCK_BYTES))
+        Ok(Sizes { usual: bytes, burst: bytes })
     } else {
         Err(invalid!("expected 0, or 64K to 1G, found {bytes} bytes"))
     }

@@ -110,6 +110,7 @@ const WARNINGS: &[Check] = &[
     stuck_letters,
     settled_transactions,
     saturated_shards,
+    saturated_volumes,
     waiting_balancing,
     restricted_registry,
     many_connections,
@@ -268,6 +269,11 @@ fn saturated_shards(survey: &Survey) -> Vec<String> {
     survey.snapshots.iter().filter_map(warning).collect()
 }
 
+fn saturated_volumes(survey: &Survey) -> Vec<String> {
+    let saturated = survey.log_dirs().iter().filter(|dir| dir.is_saturated);
+    saturated.map(|dir| ringlog_metrics::log_dirs::saturation_warning(&dir.path)).collect()
+}
+
 fn filling_coordinators(survey: &Survey) -> Vec<String> {
     survey.snapshots.iter().flat_map(|shard| shard.coordinator_warning.clone()).collect()
 }
@@ -409,20 +415,22 @@ const LONG_WAIT: Duration = Duration::from_secs(5);
 /// From this time on, it is a problem. Clients give up on a request after 30 seconds.
 const FAILING_WAIT: Duration = Duration::from_secs(15);
 
-fn is_failing(waiting: &Waiting) -> bool {
-    waiting.reason.is_fault_of_broker() && waiting.longest >= FAILING_WAIT
+fn is_failing(survey: &Survey, waiting: &Waiting) -> bool {
+    let is_backpressure = matches!(waiting.reason, Wait::RecordMemory | Wait::RequestMemory)
+        && survey.log_dirs().iter().any(|dir| dir.is_saturated);
+    waiting.reason.is_fault_of_broker() && waiting.longest >= FAILING_WAIT && !is_backpressure
 }
 
 fn failing_waits(survey: &Survey) -> Vec<String> {
-    describe_waits(survey, is_failing)
+    describe_waits(survey, |it| is_failing(survey, it))
 }
 
 fn long_waits(survey: &Survey) -> Vec<String> {
-    describe_waits(survey, |it| it.longest >= LONG_WAIT && !is_failing(it))
+    describe_waits(survey, |it| it.longest >= LONG_WAIT && !is_failing(survey, it))
 }
 
 /// One text for each reason whose longest wait passes the `test`.
-fn describe_waits(survey: &Survey, test: fn(&Waiting) -> bool) -> Vec<String> {
+fn describe_waits(survey: &Survey, test: impl Fn(&Waiting) -> bool) -> Vec<String> {
     let describe = |reason: Wait| {
         let all = survey.snapshots.iter().flat_map(|shard| &shard.waits);
         let first = all.filter(|it| it.reason == reason).max_by_key(|it| it.longest)?;

@@ -4,6 +4,7 @@
 
 pub mod blocking;
 pub mod deleted_dirs;
+pub mod journal_files;
 pub mod log_dirs;
 pub mod scheduler;
 pub mod space;

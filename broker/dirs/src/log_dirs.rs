@@ -52,8 +52,8 @@ pub struct LogDir {
     pub volume: Arc<Volume>,
     /// How segments grow on its file system.
     pub growth: Growth,
-    /// The size of each of its journals, in bytes.
-    pub journal_bytes: u64,
+    /// The sizes of each of its journals.
+    pub journal_sizes: ringlog_storage::journal::Sizes,
     /// The free space of its volume.
     pub space: Arc<DiskSpace>,
     /// Removes the directories of deleted partitions.
@@ -67,8 +67,8 @@ pub struct LogDir {
 /// How well a directory's disk works.
 #[derive(Debug, Default)]
 pub struct Condition {
-    /// How slow the disk is.
-    pub load: VolumeLoad,
+    /// The disk's queue.
+    pub load: Arc<VolumeLoad>,
     is_down: AtomicBool,
     is_unfit: AtomicBool,
     /// How many shards have gone on with the metadata, although they could not yet create or remove
@@ -218,6 +218,8 @@ impl LogDirs {
             path: dir.path.clone(),
             problem: dir.is_down().then(|| DOWN.into()),
             replicas: homes.count(at),
+            is_saturated: dir.condition.load.is_saturated(),
+            window_bytes: dir.condition.load.window_bytes(),
             space: dir.space.figures(),
         });
         let absent = self.absent.iter().map(|AbsentDir { path, problem }| LogDirFigures {

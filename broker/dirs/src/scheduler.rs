@@ -1,4 +1,4 @@
-//! The disk scheduler. [`VolumeLoad`], which all shards share, knows how slow the disk is; each
+//! The disk scheduler. [`VolumeLoad`], which all shards share, keeps the disk's queue short; each
 //! shard's [`Scheduler`] decides which request goes next. Both are pure: time is an argument.
 //!
 //! Requests wait in order within their [`Class`]. As in Seastar's fair queue, a class is charged
@@ -9,23 +9,32 @@
 //! Invariant: no request waits for ever. It is released by a completion on its own shard, or at
 //! [`Scheduler::deadline`].
 
+mod meter;
+mod volume;
+
 use std::collections::VecDeque;
-use std::sync::OnceLock;
-use std::sync::atomic::AtomicU64;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use ringlog_ids::DirIndex;
 
+use self::meter::WriteMeter;
+use self::volume::Claim;
+pub use self::volume::VolumeLoad;
+
 /// The most commits that previously idle logs may have in flight. This is half of a SATA queue,
 /// which leaves room for busy logs and reads. Other logs accumulate records meanwhile, so their
 /// writes become fewer and larger.
 const COMMITS_MAX: usize = 16;
-/// The most bytes in flight behind a journal. A shard sees completions only once in a turn, so this
-/// must be more than it can receive in a turn.
-const BEHIND_BYTES_MAX: usize = 8 << 20;
-/// Such a write counts with at least this many bytes, which bounds the number of writes.
-pub const BEHIND_BYTES_MIN: usize = 64 << 10;
+/// In the volume's queue, a request counts with at least this many bytes.
+const REQUEST_BYTES_MIN: u64 = 32 << 10;
+/// A shard that waits for the volume looks this many times within the volume's latency goal.
+const POLLS_PER_GOAL: u32 = 4;
+/// If the volume's queue stands still for this many goals, each shard starts one request anyway.
+/// The cause may be a single file, or another shard that is stuck.
+const STANDSTILL_GOALS: u32 = 8;
 /// While a shard writes, no read starts once this many bytes are being read. A commit then waits
 /// for about one fetch of Kafka's default size, and small reads still overlap.
 const READING_BYTES_MAX: usize = 512 << 10;
@@ -42,8 +51,6 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// The most credit, in bytes per share, that a class can accumulate while it is idle. It equals a
 /// few of the largest requests, so that shares hold across bursts but old history does not count.
 const CREDIT_BYTES_MAX: u64 = 2 << 20;
-/// The latency estimate falls by 1/1000 of the elapsed time.
-const LATENCY_DECAY: u32 = 1000;
 
 /// What a request is for, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +59,8 @@ pub enum Class {
     Commit,
     /// A write of records that a journal has.
     Behind,
+    /// A write of a replica that catches up with its leader.
+    CatchUp,
     /// A read that loads a coordinator.
     Load,
     /// A read for a consumer, or ahead of one.
@@ -60,8 +69,8 @@ pub enum Class {
     Background,
 }
 
-const CLASSES: [Class; 5] =
-    [Class::Commit, Class::Behind, Class::Load, Class::Read, Class::Background];
+const CLASSES: [Class; 6] =
+    [Class::Commit, Class::Behind, Class::CatchUp, Class::Load, Class::Read, Class::Background];
 
 impl Class {
     /// The class's weight, in bytes relative to the others.
@@ -69,39 +78,21 @@ impl Class {
         match self {
             // Whole consumer groups wait for a coordinator to load.
             Class::Load => 32,
-            // Reads get twice the share of writes, so that consumers can catch up on any disk.
-            Class::Read => 8,
+            // Twice the share of writes lets readers catch up. They yield if the volume is full.
+            Class::Read | Class::CatchUp => 8,
             Class::Commit | Class::Behind => 4,
             Class::Background => 1,
         }
     }
-}
 
-/// The load on the volume of a log directory, shared by all shards.
-#[derive(Debug, Default)]
-pub struct VolumeLoad {
-    epoch: OnceLock<Instant>,
-    /// When the latency estimate will have fallen to zero, in microseconds since `epoch`.
-    calm_at: AtomicU64,
-}
-
-impl VolumeLoad {
-    /// The latency estimate for a direct write: the slowest write so far, minus the decay since
-    /// then.
-    pub fn latency(&self, now: Instant) -> Duration {
-        let left = self.calm_at.load(Relaxed).saturating_sub(self.micros(now, Duration::ZERO));
-        Duration::from_micros(left) / LATENCY_DECAY
+    /// Whether the class waits in the volume's queue.
+    fn is_bulk(self) -> bool {
+        !matches!(self, Class::Commit | Class::Background)
     }
 
-    fn observe(&self, now: Instant, took: Duration) {
-        // Most writes change nothing, and then leave the cache line shared.
-        if took > self.latency(now) {
-            self.calm_at.fetch_max(self.micros(now, took * LATENCY_DECAY), Relaxed);
-        }
-    }
-
-    fn micros(&self, now: Instant, later: Duration) -> u64 {
-        (now.saturating_duration_since(*self.epoch.get_or_init(|| now)) + later).as_micros() as u64
+    /// Whether the class uses what the producers leave of the volume.
+    fn yields(self) -> bool {
+        matches!(self, Class::CatchUp | Class::Read)
     }
 }
 
@@ -112,7 +103,19 @@ pub struct Ticket {
     pub dir: DirIndex,
     class: Class,
     units: usize,
+    /// What the request has claimed in the volume's queue.
+    claimed_bytes: u64,
+    was_unqueued: bool,
     begun_at: Instant,
+}
+
+/// A claim that the volume has not admitted yet.
+#[derive(Clone, Copy)]
+struct PendingClaim {
+    claim: Claim,
+    /// The volume's released bytes at the last look, and when they were first seen.
+    released: u64,
+    moved_at: Instant,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -121,6 +124,7 @@ struct Account {
     charge: u64,
     /// The capacity units that the class's requests in flight use.
     in_flight: usize,
+    begun_at: Option<Instant>,
     ended_at: Option<Instant>,
     paused_until: Option<Instant>,
 }
@@ -132,24 +136,50 @@ pub struct Scheduler<T> {
     waiting: [VecDeque<(Instant, T)>; CLASSES.len()],
     accounts: [Account; CLASSES.len()],
     written_at: Option<Instant>,
+    volume: Arc<VolumeLoad>,
+    pending: Option<PendingClaim>,
+    /// The bytes of an admitted claim that no request has used yet.
+    granted_bytes: u64,
+    /// Whether the shard has started a request in a standstill, and nothing has ended since.
+    has_probed: bool,
+    /// Whether the shard counts among the volume's waiting writers.
+    is_waiting_writer: bool,
+    meter: WriteMeter,
+}
+
+/// Keeps a count of the shards that have some property up to date.
+fn recount(count: &AtomicUsize, had: bool, has: bool) {
+    match (had, has) {
+        (false, true) => _ = count.fetch_add(1, Relaxed),
+        (true, false) => _ = count.fetch_sub(1, Relaxed),
+        _ => {}
+    }
 }
 
 impl<T> Scheduler<T> {
-    /// An empty queue for the log directory `dir`.
-    pub fn new(dir: DirIndex) -> Scheduler<T> {
+    /// An empty queue for the log directory `dir`, which lies on `volume`.
+    pub fn new(dir: DirIndex, volume: Arc<VolumeLoad>) -> Scheduler<T> {
         Scheduler {
             dir,
             waiting: Default::default(),
             accounts: Default::default(),
             written_at: None,
+            volume,
+            pending: None,
+            granted_bytes: 0,
+            has_probed: false,
+            is_waiting_writer: false,
+            meter: WriteMeter::default(),
         }
     }
 
     /// Whether a commit or a consumer's read may start without being queued.
-    pub fn is_free(&self, now: Instant, class: Class) -> bool {
+    pub fn is_free(&mut self, now: Instant, class: Class) -> bool {
         let is_empty = |class: Class| self.waiting[class as usize].is_empty();
         let is_first = is_empty(class) && (class != Class::Read || is_empty(Class::Load));
-        is_first && self.ready_at(now, class, now).is_some_and(|at| at <= now)
+        is_first
+            && self.ready_at(now, class, now).is_some_and(|at| at <= now)
+            && (!class.is_bulk() || self.acquire(now))
     }
 
     /// Queues a request.
@@ -157,17 +187,84 @@ impl<T> Scheduler<T> {
         self.waiting[class as usize].push_back((now, request));
     }
 
-    /// Takes the request that is to start now, if there is one.
+    /// Takes the request that is to start now, if there is one. Call it in each turn until there is
+    /// none, so that the volume gets back what the shard has claimed and not used.
     pub fn pop(&mut self, now: Instant) -> Option<T> {
-        let is_ready = |class: &Class| self.next_at(now, *class).is_some_and(|at| at <= now);
-        let ready = CLASSES.into_iter().filter(is_ready);
-        let class = ready.min_by_key(|class| self.accounts[*class as usize].charge)?;
-        self.waiting[class as usize].pop_front().map(|(_, request)| request)
+        let ready = CLASSES.map(|it| self.next_at(now, it).filter(|at| *at <= now).map(|_| it));
+        let ready = ready.into_iter().flatten();
+        let wants_volume = ready.clone().any(Class::is_bulk);
+        let has_volume = wants_volume && self.acquire(now);
+        let ready = ready.filter(|class| has_volume || !class.is_bulk());
+        if let Some(class) = ready.min_by_key(|class| self.accounts[*class as usize].charge) {
+            return self.waiting[class as usize].pop_front().map(|(_, request)| request);
+        }
+        if !wants_volume && self.has_claim() {
+            let pending = self.pending.take().map_or(0, |it| it.claim.bytes);
+            self.volume.release(pending + std::mem::take(&mut self.granted_bytes));
+        }
+        let [has_commits, has_behind] =
+            [Class::Commit, Class::Behind].map(|class| !self.waiting[class as usize].is_empty());
+        recount(&self.volume.waiting_writers, self.is_waiting_writer, has_behind);
+        self.is_waiting_writer = has_behind;
+        let is_busy = has_behind || self.accounts[Class::Behind as usize].in_flight > 0;
+        self.meter.update(now, is_busy, has_commits || has_behind);
+        None
+    }
+
+    fn has_claim(&self) -> bool {
+        self.pending.is_some() || self.granted_bytes > 0
+    }
+
+    /// Joins the volume's queue, and returns whether it is this shard's turn.
+    fn acquire(&mut self, now: Instant) -> bool {
+        if self.granted_bytes > 0 {
+            return true;
+        }
+        let volume = &self.volume;
+        let released = volume.released();
+        let pending = self.pending.get_or_insert_with(|| PendingClaim {
+            claim: volume.claim(volume.portion_bytes()),
+            released,
+            moved_at: now,
+        });
+        if std::mem::replace(&mut pending.released, released) != released {
+            pending.moved_at = now;
+        }
+        let probes = !self.has_probed && now >= pending.moved_at + volume.goal() * STANDSTILL_GOALS;
+        if probes || volume.admits(pending.claim) {
+            self.granted_bytes = pending.claim.bytes;
+            self.has_probed |= probes;
+            self.pending = None;
+        }
+        self.pending.is_none()
     }
 
     /// When to call [`Scheduler::pop`] again even if nothing completes.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
-        CLASSES.into_iter().filter_map(|class| self.next_at(now, class)).min()
+        let classes = CLASSES.into_iter().filter(|it| !it.is_bulk() || self.pending.is_none());
+        let poll = self.has_claim().then(|| self.next_poll(now));
+        classes.filter_map(|class| self.next_at(now, class)).chain(poll).min()
+    }
+
+    fn next_poll(&self, now: Instant) -> Instant {
+        now + (self.volume.goal() / POLLS_PER_GOAL).min(PAUSE_MAX)
+    }
+
+    /// How fast the volume has lately stored this shard's records behind a journal.
+    pub fn stored_bytes_per_second(&self) -> u64 {
+        self.meter.bytes_per_second()
+    }
+
+    /// Once a second. Returns whether the volume has just become
+    /// [saturated](VolumeLoad::is_saturated).
+    pub fn tick(&mut self) -> bool {
+        let was_known = self.volume.is_saturated();
+        let was_saturated = self.meter.is_saturated;
+        self.meter.tick();
+        recount(&self.volume.saturated_shards, was_saturated, self.meter.is_saturated);
+        // A probe is also repeated, because the first one may have gone to a file that hangs.
+        self.has_probed = false;
+        self.meter.is_saturated && !was_known
     }
 
     fn next_at(&self, now: Instant, class: Class) -> Option<Instant> {
@@ -180,7 +277,7 @@ impl<T> Scheduler<T> {
         let in_flight = |class: Class| self.accounts[class as usize].in_flight;
         let has_room = match class {
             Class::Commit => in_flight(class) < COMMITS_MAX,
-            Class::Behind => in_flight(class) < BEHIND_BYTES_MAX,
+            Class::Behind | Class::CatchUp => true,
             Class::Load | Class::Read => {
                 in_flight(Class::Load) + in_flight(Class::Read) < READING_BYTES_MAX
                     || !self.is_writing(now)
@@ -189,8 +286,13 @@ impl<T> Scheduler<T> {
             // classes wait for.
             Class::Background => in_flight(class) == 0,
         };
-        let paused_until = self.accounts[class as usize].paused_until;
-        has_room.then(|| paused_until.map_or(now, |until| until.min(since + WAIT_MAX)))
+        let Account { begun_at, paused_until, .. } = self.accounts[class as usize];
+        // However many requests wait, only one in each `WAIT_MAX` stops yielding.
+        let yields = class.yields()
+            && self.volume.must_yield()
+            && begun_at.is_some_and(|at| now < at + WAIT_MAX);
+        let earliest = if yields { self.next_poll(now) } else { now };
+        has_room.then(|| earliest.max(paused_until.map_or(now, |it| it.min(since + WAIT_MAX))))
     }
 
     /// Notes that the shard writes records, to a segment or to a journal.
@@ -208,17 +310,36 @@ impl<T> Scheduler<T> {
         if self.is_writing(now) { (took * PAUSE_FACTOR).min(PAUSE_MAX) } else { Duration::ZERO }
     }
 
-    /// Records that a request starts and uses `units` of its class's capacity. Reads and writes
-    /// behind a journal use their bytes, a write that has skipped the queue 0, and anything else 1.
+    /// Records that a request starts and uses `units` of its class's capacity. A commit that has
+    /// skipped the queue uses 0, other commits and background jobs 1, and the rest their bytes.
     pub fn begin(&mut self, now: Instant, class: Class, units: usize) -> Ticket {
         self.accounts[class as usize].in_flight += units;
-        Ticket { dir: self.dir, class, units, begun_at: now }
+        self.accounts[class as usize].begun_at = Some(now);
+        let was_unqueued = class.is_bulk() && self.volume.is_unqueued(self.granted_bytes);
+        let mut claimed_bytes = 0;
+        if class.is_bulk() {
+            claimed_bytes = REQUEST_BYTES_MIN.max(units as u64);
+            // What exceeds the grant delays later claims.
+            self.volume.claim(claimed_bytes.saturating_sub(self.granted_bytes));
+            self.granted_bytes = self.granted_bytes.saturating_sub(claimed_bytes);
+            self.volume.share_out(claimed_bytes, class.yields());
+        }
+        Ticket { dir: self.dir, class, units, claimed_bytes, was_unqueued, begun_at: now }
     }
 
     /// A request has ended after it has moved `bytes`.
-    pub fn end(&mut self, now: Instant, volume: &VolumeLoad, ticket: Ticket, bytes: u64) {
+    pub fn end(&mut self, now: Instant, ticket: Ticket, bytes: u64) {
         let class = ticket.class;
         let took = now - ticket.begun_at;
+        let volume = &self.volume;
+        if class.is_bulk() {
+            volume.adapt(ticket.claimed_bytes, took, ticket.was_unqueued);
+            volume.release(ticket.claimed_bytes);
+            self.has_probed = false;
+        }
+        if matches!(class, Class::Commit | Class::Behind) {
+            self.meter.written(bytes, took, class == Class::Behind);
+        }
         let mut own = self.accounts[class as usize];
         own.in_flight -= ticket.units;
         own.ended_at = Some(now);

@@ -30,7 +30,7 @@ pub mod groups;
 pub mod histogram;
 pub mod internal_errors;
 pub mod limiter;
-mod log_dirs;
+pub mod log_dirs;
 pub mod loggers;
 pub mod login_events;
 pub mod offline;

@@ -6,7 +6,15 @@ use crate::text::{Kind, Text};
 /// A gauge's name, its help text, and its value for a directory.
 type Gauge = (&'static str, &'static str, fn(&LogDirFigures) -> u64);
 
-const OF_EACH: [Gauge; 5] = [
+/// What the log and `/health` say about a directory whose volume is saturated.
+pub fn saturation_warning(path: &str) -> String {
+    format!(
+        "The volume of {path} is at its limit, so records wait for it. If that lasts, producers \
+         are slowed down. Give the volume more bandwidth or operations, or add disks or brokers."
+    )
+}
+
+const OF_EACH: [Gauge; 7] = [
     ("ringlog_log_dir_offline", "1 while a log directory is absent, hangs or fails.", |dir| {
         dir.problem.is_some().into()
     }),
@@ -14,6 +22,16 @@ const OF_EACH: [Gauge; 5] = [
         "ringlog_log_dir_full",
         "1 while a log directory refuses producers for lack of space.",
         |dir| dir.space.is_full.into(),
+    ),
+    (
+        "ringlog_log_dir_saturated",
+        "1 while records arrive faster than a log directory's volume stores them.",
+        |dir| dir.is_saturated.into(),
+    ),
+    (
+        "ringlog_log_dir_window_bytes",
+        "Bytes that a log directory's volume may have in flight, as its latency allows.",
+        |dir| dir.window_bytes,
     ),
     ("ringlog_log_dir_replicas", "Replicas in a log directory.", |dir| dir.replicas as u64),
     ("ringlog_log_dir_size_bytes", "The size of a log directory's volume.", |dir| {

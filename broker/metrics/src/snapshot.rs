@@ -192,6 +192,10 @@ pub struct LogDirFigures {
     pub problem: Option<String>,
     /// The number of its replicas.
     pub replicas: usize,
+    /// Whether its volume works, but is the limit for its producers.
+    pub is_saturated: bool,
+    /// How many bytes its volume may have in flight.
+    pub window_bytes: u64,
     /// The space of its volume. All of it is 0 if the directory could not be opened.
     pub space: SpaceFigures,
 }

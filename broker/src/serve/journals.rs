@@ -14,22 +14,23 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow, bail};
 use ringlog_config::{Config, Io, random_uuid};
 use ringlog_dirs::blocking::{BlockingDisk, partition_dir};
+use ringlog_dirs::journal_files;
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_partition::datadir::Root;
-use ringlog_shard::fs::{DataDir, File, OpenMode, Volume};
+use ringlog_shard::fs::{DataDir, File, Volume};
 use ringlog_shard::threads;
 use ringlog_storage::DiskError;
 use ringlog_storage::journal::{
-    self, Contents, DIR, Entry, Fence, Files, Flush, Kind, LIST, Leftover, Name, Restored,
+    self, Contents, DIR, Entry, Fence, Files, Flush, Kind, LIST, Leftover, Name, Restored, Sizes,
 };
 use ringlog_wire::Uuid;
 
 use super::copies::Listing;
 use super::progress::DISK_THREADS;
 
-/// The journals of one kind take at most 1/64 of the volume together.
-const VOLUME_SHARE: u64 = 64;
+/// The journals of one kind usually take at most 1/64 of the volume together, and 1/8 in a burst.
+const VOLUME_SHARES: Sizes = Sizes { usual: 64, burst: 8 };
 
 /// Lists the journals of an earlier run.
 ///
@@ -193,23 +194,27 @@ fn restore(
     let files = find(data)?;
     let mut replayed = Replayed::default();
     let dirs = found.partitions.iter().filter_map(|it| Some(((*ids.get(&it.0)?, it.2), it)));
-    for &name in &files.journals {
-        let journal = name.path();
-        let bytes = data.read_file(&journal).map_err(|error| {
+    let read = |path: &String| {
+        data.read_file(path).map_err(|error| {
             anyhow!(
-                "{journal} cannot be read: {error}. Check the disk. To start without its \
-                 records, remove it and the file {LIST}"
+                "{path} cannot be read: {error}. Check the disk. To start without its records, \
+                 remove it and the file {LIST}"
             )
-        })?;
+        })
+    };
+    for (&name, paths) in &files.journals {
+        let journal = name.path("*");
+        let bytes = paths.iter().map(read).collect::<anyhow::Result<Vec<_>>>()?;
         let Contents { logs, lost_bytes, is_torn } = Contents::parse(name, &bytes, &files.fences);
-        if lost_bytes > 0 {
+        let is_damaged = lost_bytes > 0 && files.is_listed;
+        if is_damaged {
             let what = "a journal is damaged, and logs end where their records are missing: \
                         unless the machine has lost power, check the disk";
             tracing::error!(journal, lost_bytes, "{what}");
         } else if is_torn {
             tracing::warn!(journal, "the last write to a journal is incomplete, and is left out");
         }
-        replayed.is_damaged |= lost_bytes > 0 && name.kind == Kind::Flushed;
+        replayed.is_damaged |= is_damaged && name.kind == Kind::Flushed;
         replayed.logs.extend(logs.keys());
         for (&(topic, index), entries) in &logs {
             replicas.check_not_moved(dir, topic, index, entries)?;
@@ -334,34 +339,33 @@ pub(super) fn remove(data: &DataDir) -> anyhow::Result<()> {
     remove().with_context(|| format!("{DIR} cannot be removed"))
 }
 
-/// The size of the journals in a directory, in bytes. They are smaller on a small disk.
-pub(super) fn fit_to_volume(config: &Config, data: &DataDir) -> u64 {
+/// The sizes of the journals in a directory. They are smaller on a small disk.
+pub(super) fn fit_to_volume(config: &Config, data: &DataDir) -> Sizes {
+    let Sizes { usual, burst } = config.journal_sizes;
     let total = data.space().ok().map(|space| space.total).filter(|total| *total > 0);
-    let fitting =
-        total.map(|it| (it / VOLUME_SHARE / config.shards as u64).next_multiple_of(64 << 10));
-    let Some(bytes) = fitting.filter(|it| *it < config.journal_bytes) else {
-        return config.journal_bytes;
+    let part = |share: u64| {
+        total.map_or(u64::MAX, |it| (it / share / config.shards as u64).next_multiple_of(64 << 10))
     };
-    let dir = data.root().display();
-    tracing::info!(%dir, bytes, "the disk is small, so the journals are below --journal-size");
-    bytes
+    let bytes = part(VOLUME_SHARES.usual);
+    if bytes < usual {
+        let dir = data.root().display();
+        tracing::info!(%dir, bytes, "the disk is small, so the journals are below --journal-size");
+    }
+    Sizes { usual: usual.min(bytes), burst: burst.min(part(VOLUME_SHARES.burst)) }
 }
 
 /// Creates and opens the journals of all shards, unless the old ones were kept. A broker also works
 /// without journals, so it can start on a full disk.
 pub(super) fn create(data: &DataDir, config: &Config) -> Vec<(Name, File)> {
-    if config.journal_bytes == 0 || data.exists(DIR).unwrap_or(true) {
+    if config.journal_sizes.usual == 0 || data.exists(DIR).unwrap_or(true) {
         return Vec::new();
     }
     let salt = u128::from_be_bytes(random_uuid().0) as u64;
     let of_shard = |shard| Kind::ALL.map(|kind| Name { shard, salt, kind });
     let names: Vec<_> = (0..config.shards).flat_map(of_shard).collect();
     let open = |name: &Name| {
-        if name.kind == Kind::Cached || config.io == Io::Buffered {
-            data.open_buffered(name.path(), OpenMode::Write)
-        } else {
-            data.open_direct(name.path(), OpenMode::Write)
-        }
+        let is_buffered = name.kind == Kind::Cached || config.io == Io::Buffered;
+        journal_files::open(data, &name.path(0), is_buffered)
     };
     let create = || -> anyhow::Result<_> {
         journal::create(&mut BlockingDisk(data.clone()), &names)?;

@@ -1,6 +1,6 @@
 //! Creates, lists and removes the journals and fences of a data directory. Everything here blocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use ringlog_wire::Uuid;
@@ -14,8 +14,11 @@ pub const DIR: &str = "ringlog.journal-do-not-move";
 /// The file at the root that lists the journals, one path in each line.
 pub const LIST: &str = "ringlog.journals";
 
-/// Identifies the file of a journal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Each journal has this many files, most of them empty. They always exist, so a loss is noticed.
+pub const FILES: usize = 16;
+
+/// Identifies a journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
     /// The shard that writes the journal. The replay does not depend on it.
     pub shard: usize,
@@ -26,13 +29,14 @@ pub struct Name {
 }
 
 impl Name {
-    /// The file's path, relative to the data directory.
-    pub fn path(&self) -> String {
-        format!("{DIR}/{}.{:016x}.{}", self.shard, self.salt, self.kind.name())
+    /// The path of the file with this number, relative to the data directory.
+    pub fn path(&self, number: impl std::fmt::Display) -> String {
+        format!("{DIR}/{}.{:016x}.{number}.{}", self.shard, self.salt, self.kind.name())
     }
 
     fn parse(parts: &[&str]) -> Option<Name> {
-        let [shard, salt, kind] = parts else { return None };
+        // In version 0.3, a journal had one file without a number.
+        let ([shard, salt, kind] | [shard, salt, _, kind]) = parts else { return None };
         let kind = Kind::ALL.into_iter().find(|it| it.name() == *kind)?;
         Some(Name { shard: shard.parse().ok()?, salt: u64::from_str_radix(salt, 16).ok()?, kind })
     }
@@ -91,10 +95,13 @@ impl Fence {
 /// What an earlier process has left.
 #[derive(Debug, Default)]
 pub struct Files {
-    /// The journals that exist.
-    pub journals: Vec<Name>,
+    /// The journals that exist, with the paths of their files.
+    pub journals: BTreeMap<Name, Vec<String>>,
     /// The era of each partition's newest fence, by topic id and index.
     pub fences: BTreeMap<(Uuid, i32), u64>,
+    /// Whether [`LIST`] exists. Without it, a gap in a journal is no damage: a removal was cut
+    /// short, or the operator has given a file up.
+    pub is_listed: bool,
     /// The paths of the journals that are listed and do not exist.
     pub missing: Vec<String>,
     /// The names in [`DIR`] that this version does not know.
@@ -113,19 +120,19 @@ impl Files {
 
     /// Sorts the `names` in [`DIR`]. `listed` is the content of [`LIST`].
     pub fn of(names: Vec<String>, listed: &[u8]) -> Files {
-        let mut files = Files::default();
+        let mut files = Files { is_listed: !listed.is_empty(), ..Files::default() };
         for name in names {
             let parts: Vec<_> = name.split('.').collect();
             if let Some(Fence { topic, partition, era }) = Fence::parse(&parts) {
                 let newest = files.fences.entry((topic, partition)).or_default();
                 *newest = era.max(*newest);
-            } else if let Some(name) = Name::parse(&parts) {
-                files.journals.push(name);
+            } else if let Some(journal) = Name::parse(&parts) {
+                files.journals.entry(journal).or_default().push(format!("{DIR}/{name}"));
             } else {
                 files.unknown.push(name);
             }
         }
-        let found: Vec<_> = files.journals.iter().map(Name::path).collect();
+        let found: BTreeSet<_> = files.journals.values().flatten().collect();
         files.missing = String::from_utf8_lossy(listed).lines().map(String::from).collect();
         files.missing.retain(|path| !found.contains(path));
         files
@@ -138,10 +145,11 @@ impl Files {
 /// The disk fails. The journals must not be used then.
 pub fn create(disk: &mut dyn Disk, names: &[Name]) -> Result<(), DiskError> {
     disk.create_dir(DIR.as_ref())?;
-    names.iter().try_for_each(|name| disk.write_at(name.path().as_ref(), 0, &[]))?;
+    let paths = || names.iter().flat_map(|name| (0..FILES).map(|number| name.path(number)));
+    paths().try_for_each(|path| disk.write_at(path.as_ref(), 0, &[]))?;
     disk.sync_dir(DIR.as_ref())?;
     disk.sync_dir("".as_ref())?;
-    let list: String = names.iter().map(|name| name.path() + "\n").collect();
+    let list: String = paths().map(|path| path + "\n").collect();
     disk.replace(LIST.as_ref(), list.as_bytes())
 }
 

@@ -22,7 +22,7 @@ const CHECKED_FROM: usize = 12;
 /// What a frame says about its journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
-    /// The bytes that were written to the journal before this frame, over all laps.
+    /// The bytes that were written to the journal before this frame, in all its files.
     pub sequence: u64,
     /// The segments have the content of all frames before this sequence number.
     pub needed_from: u64,

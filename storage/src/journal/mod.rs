@@ -15,8 +15,8 @@
 //! ```text
 //! ringlog.journals                        the names of the journals, so that a loss is noticed
 //! ringlog.journal-do-not-move/
-//!     <shard>.<salt>.cached               frames, written in a circle
-//!     <shard>.<salt>.flushed
+//!     <shard>.<salt>.<number>.cached      frames; the files of a journal take turns
+//!     <shard>.<salt>.<number>.flushed
 //!     <topic id>.<partition>.<era>.fence  empty
 //! ```
 //!
@@ -31,18 +31,27 @@ mod replay;
 mod tests;
 
 pub use fences::Fences;
-pub use files::{DIR, Fence, Files, LIST, Name, create, remove};
+pub use files::{DIR, FILES, Fence, Files, LIST, Name, create, remove};
 pub use frame::{ENTRY_HEADER_BYTES, Entry, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader};
 pub use policy::{
-    Bypass, Conditions, DeviceCache, FRAME_BYTES_MAX, HeldMemory, LogMut, LogTable, Placement,
-    Policy, Route, Step, Usage, WriteMode,
+    Bypass, Conditions, DeviceCache, FRAME_BYTES_MAX, FileAction, FileJob, HeldMemory, LogMut,
+    LogTable, Placement, Policy, Route, Step, Usage, WriteMode,
 };
 pub use replay::{Contents, Flush, Leftover, Restored, restore, select};
 
 use crate::ops::BLOCK_BYTES;
 
+/// The sizes of one journal, in bytes. With 0, there is no journal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sizes {
+    /// The journal stays within this size while the disk keeps up with the producers.
+    pub usual: u64,
+    /// Otherwise the cached journal grows up to this size.
+    pub burst: u64,
+}
+
 /// Each shard has one journal of each kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// This journal is written through the page cache, so it survives a crash of the process.
     Cached,

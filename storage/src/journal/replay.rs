@@ -29,24 +29,25 @@ pub struct Contents<'a> {
 }
 
 impl<'a> Contents<'a> {
-    /// Reads `bytes`, the whole file of the journal `name`. Any bytes are accepted.
-    pub fn parse(name: Name, bytes: &'a [u8], fences: &BTreeMap<(Uuid, i32), u64>) -> Self {
+    /// Reads all `files` of the journal `name`, in any order. Any bytes are accepted.
+    pub fn parse(name: Name, files: &'a [Vec<u8>], fences: &BTreeMap<(Uuid, i32), u64>) -> Self {
         let mut frames = Vec::new();
         let mut broken = Vec::new();
-        let mut at = 0;
-        while let Some(rest) = bytes.get(at..) {
-            let has_salt = rest.first_chunk() == Some(&name.salt.to_be_bytes());
-            let frame = has_salt.then(|| Frame::parse(rest)).flatten();
-            if has_salt && frame.is_none() {
-                broken.extend(Frame::claimed_sequence(rest));
+        for mut rest in files.iter().map(Vec::as_slice) {
+            while !rest.is_empty() {
+                let has_salt = rest.first_chunk() == Some(&name.salt.to_be_bytes());
+                let frame = has_salt.then(|| Frame::parse(rest)).flatten();
+                if has_salt && frame.is_none() {
+                    broken.extend(Frame::claimed_sequence(rest));
+                }
+                let step = name.kind.span(frame.as_ref().map_or(1, |frame| frame.size));
+                rest = rest.get(step as usize..).unwrap_or_default();
+                frames.extend(frame.map(|frame| (frame, rest)));
             }
-            let step = name.kind.span(frame.as_ref().map_or(1, |frame| frame.size)) as usize;
-            frames.extend(frame.map(|frame| (frame, at + step)));
-            at += step;
         }
         frames.sort_by_key(|(frame, _)| frame.header.sequence);
-        let (needed_from, end) =
-            frames.last().map_or((0, 0), |(it, end)| (it.header.needed_from, *end));
+        let needed_from = frames.last().map_or(0, |(frame, _)| frame.header.needed_from);
+        let after_last = frames.last().map(|(_, rest)| *rest);
         let mut contents = Contents::default();
         let mut expected = needed_from;
         for (mut frame, _) in frames.into_iter().filter(|(it, _)| it.header.sequence >= needed_from)
@@ -61,10 +62,12 @@ impl<'a> Contents<'a> {
             }
         }
         // The damage may be in the salt or in the sequence number, so either one shows a frame.
-        let next = bytes.get(end..).unwrap_or_default();
+        let is_torn = |next: &[u8]| {
+            (expected > 0 && Frame::claimed_sequence(next) == Some(expected))
+                || (next.starts_with(&name.salt.to_be_bytes()) && Frame::parse(next).is_none())
+        };
         contents.is_torn = broken.contains(&expected)
-            || (expected > 0 && Frame::claimed_sequence(next) == Some(expected))
-            || (next.starts_with(&name.salt.to_be_bytes()) && Frame::parse(next).is_none());
+            || files.iter().map(Vec::as_slice).chain(after_last).any(is_torn);
         contents
     }
 }

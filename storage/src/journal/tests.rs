@@ -32,7 +32,8 @@ fn journal(numbers: &[u64]) -> Vec<u8> {
 }
 
 fn parse(bytes: &[u8], fence: u64) -> (Vec<u32>, u64, bool) {
-    let found = Contents::parse(NAME, bytes, &BTreeMap::from([(LOG, fence)]));
+    let files: Vec<_> = bytes.chunks(2 * SPAN as usize).rev().map(Vec::from).collect();
+    let found = Contents::parse(NAME, &files, &BTreeMap::from([(LOG, fence)]));
     (found.logs.values().flatten().map(|it| it.position).collect(), found.lost_bytes, found.is_torn)
 }
 
@@ -53,6 +54,14 @@ fn any_damaged_byte_is_reported_and_costs_only_its_frame() {
             if at < 2 * SPAN { (vec![0, 2], SPAN, false) } else { (vec![0, 1], 0, true) };
         assert_eq!(parse(&bytes, 0), expected, "byte {at}");
     }
+}
+
+#[test]
+fn the_files_of_this_version_and_of_the_last_are_found_and_a_loss_is_noticed() {
+    let names = ["0.123456789abcdef0.cached", "0.123456789abcdef0.3.cached"];
+    let listed = [3, 4].map(|number| NAME.path(number)).join("\n");
+    let files = Files::of(names.map(String::from).into(), listed.as_bytes());
+    assert_eq!((files.journals[&NAME].len(), files.missing), (2, vec![NAME.path(4)]));
 }
 
 #[test]

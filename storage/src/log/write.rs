@@ -33,6 +33,14 @@ const DOUBLING_BYTES_MAX: u64 = 1 << 20;
 /// Such a log has waited for its turn, so it writes its small chunks all at once.
 const WRITE_BEHIND_FACTOR: usize = 4;
 
+/// What one call of [`Log::take_ops_within`] may write, in bytes.
+struct WriteQuota {
+    /// No write begins when this is 0. The last one is not cut, because that costs an operation.
+    left: u64,
+    /// The largest write.
+    piece: u64,
+}
+
 /// Assigns ids to disk ops and records the purpose of each.
 struct Submitter<'a, W> {
     next_id: &'a mut u64,
@@ -54,15 +62,21 @@ impl<M: Memory> Log<M> {
     /// Adds all disk ops that can be issued now to `out`. Call it once per turn of the shard's
     /// loop, after the appends and the calls of [`Log::done`], so that their writes are grouped.
     pub fn take_ops(&mut self, out: &mut Vec<DiskOp<WriteOf<M>>>) {
+        self.take_ops_within(u64::MAX, out);
+    }
+
+    /// Like [`Log::take_ops`], but the new writes end soon after they have `write_bytes` together.
+    pub fn take_ops_within(&mut self, write_bytes: u64, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         if self.failure.is_some() {
             return;
         }
         self.producers.continue_snapshots(self.config.snapshot_slice);
         let first_open = self.first_open();
+        let mut quota = WriteQuota { left: write_bytes, piece: write_bytes };
         for index in first_open..self.segments.len() {
             self.begin_checkpoint(index);
             let oldest = index == first_open;
-            self.take_segment_ops(index, oldest, out);
+            self.take_segment_ops(index, oldest, &mut quota, out);
         }
         self.take_epochs(first_open, out);
         for path in std::mem::take(&mut self.removals.immediate) {
@@ -98,7 +112,13 @@ impl<M: Memory> Log<M> {
         self.hand_out(self.segments.len() - 1, Purpose::Epochs, kind, out);
     }
 
-    fn take_segment_ops(&mut self, index: usize, oldest: bool, out: &mut Vec<DiskOp<WriteOf<M>>>) {
+    fn take_segment_ops(
+        &mut self,
+        index: usize,
+        oldest: bool,
+        quota: &mut WriteQuota,
+        out: &mut Vec<DiskOp<WriteOf<M>>>,
+    ) {
         // Files are created in order, so a process crash never leaves a segment missing in between.
         let before = index.checked_sub(1).and_then(|at| self.segments[at].writer.as_ref());
         let follows_open = before.is_none_or(|before| before.state == FileState::Open);
@@ -148,7 +168,7 @@ impl<M: Memory> Log<M> {
             self.hand_out(index, Purpose::Allocate { to }, kind, out);
         }
         self.take_sync(index, out);
-        self.take_writes(index, out);
+        self.take_writes(index, quota, out);
         self.take_checkpoint_files(index, oldest, out);
         self.take_seal_step(index, oldest, out);
     }
@@ -161,11 +181,16 @@ impl<M: Memory> Log<M> {
         self.config.cleanup.compact && index == 1 && !has_snapshot
     }
 
-    fn take_writes(&mut self, index: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
+    fn take_writes(
+        &mut self,
+        index: usize,
+        quota: &mut WriteQuota,
+        out: &mut Vec<DiskOp<WriteOf<M>>>,
+    ) {
         let Log { config, segments, next_id, pending, .. } = self;
         let mut submitter = Submitter { next_id, pending, out };
         take_waiting(&mut segments[index], &mut submitter);
-        take_fresh(config, &mut segments[index], &mut submitter);
+        take_fresh(config, &mut segments[index], quota, &mut submitter);
     }
 
     fn take_sync(&mut self, index: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
@@ -465,11 +490,12 @@ fn take_waiting<C: Chunk>(segment: &mut Segment<C>, submitter: &mut Submitter<'_
 fn take_fresh<C: Chunk>(
     config: &LogConfig,
     segment: &mut Segment<C>,
+    quota: &mut WriteQuota,
     submitter: &mut Submitter<'_, C::Write>,
 ) {
     let writer = segment.writer.as_ref().expect("an open segment has a writer");
     let upto = write_end(config, segment, writer).min(writer.allocated);
-    if must_flush_first(config, writer) {
+    if quota.left == 0 || must_flush_first(config, writer) {
         return;
     }
     let writer = segment.writer.as_mut().expect("an open segment has a writer");
@@ -494,10 +520,12 @@ fn take_fresh<C: Chunk>(
         writer.flights.push_back(Flight { start, end: upto.min(fresh_from), state });
         writer.submitted = upto.min(fresh_from);
     }
-    while writer.submitted < upto && writer.flights.len() < writes_max {
+    let piece = block_ceil(config.write_bytes_max.min(quota.piece));
+    while writer.submitted < upto && writer.flights.len() < writes_max && quota.left > 0 {
         let start = writer.submitted;
         let chunk_end = segment.tail.chunk_full_at(start);
-        let end = upto.min(start + config.write_bytes_max).min(chunk_end);
+        let end = upto.min(start + piece).min(chunk_end);
+        quota.left = quota.left.saturating_sub(end - start);
         let data = segment.tail.write(start..block_ceil(end));
         let kind = DiskKind::Write { at: start, data };
         let id = submitter.hand_out(segment.file, Purpose::Write, kind);

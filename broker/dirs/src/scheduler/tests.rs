@@ -1,7 +1,7 @@
 //! The scheduler's rules, on a clock that the tests move.
 #![allow(clippy::disallowed_methods, reason = "any moment will do")]
 
-use super::Class::{Background, Commit, Load, Read};
+use super::Class::{Background, Behind, CatchUp, Commit, Load, Read};
 use super::*;
 
 const MIB: usize = 1 << 20;
@@ -10,17 +10,12 @@ const MS: Duration = Duration::from_millis(1);
 /// A scheduler whose requests are their classes.
 struct Bench {
     queue: Scheduler<Class>,
-    volume: VolumeLoad,
     now: Instant,
 }
 
 impl Bench {
     fn new() -> Bench {
-        Bench {
-            queue: Scheduler::new(DirIndex::FIRST),
-            volume: VolumeLoad::default(),
-            now: Instant::now(),
-        }
+        Bench { queue: Scheduler::new(DirIndex::FIRST, Arc::default()), now: Instant::now() }
     }
 
     fn push(&mut self, class: Class) {
@@ -36,7 +31,7 @@ impl Bench {
     }
 
     fn end(&mut self, ticket: Ticket, bytes: usize) {
-        self.queue.end(self.now, &self.volume, ticket, bytes as u64);
+        self.queue.end(self.now, ticket, bytes as u64);
     }
 
     /// Moves 1 MiB for `class` while `other` moves `bytes`; both take as long.
@@ -76,7 +71,7 @@ fn commits_beyond_the_limit_wait_and_are_not_overtaken() {
 #[test]
 fn reads_are_bounded_only_beside_writes() {
     let mut bench = Bench::new();
-    bench.begin(Read);
+    bench.queue.begin(bench.now, Read, READING_BYTES_MAX);
     assert!(bench.queue.is_free(bench.now, Read));
     bench.queue.note_write(bench.now);
     assert!(!bench.queue.is_free(bench.now, Read));
@@ -158,7 +153,7 @@ fn a_background_job_that_hangs_holds_up_only_the_next_one() {
 
 #[test]
 fn the_latency_estimate_rises_at_once_and_falls_slowly() {
-    let Bench { volume, now, .. } = Bench::new();
+    let Bench { queue: Scheduler { volume, .. }, now } = Bench::new();
     volume.observe(now, 100 * MS);
     volume.observe(now, MS);
     assert_eq!(volume.latency(now), 100 * MS);
@@ -174,4 +169,78 @@ fn background_work_leaves_the_cpu_only_to_a_shard_that_writes() {
     assert_eq!(queue.cpu_pause(now + MS, MS), 5 * MS);
     assert_eq!(queue.cpu_pause(now + MS, 1000 * MS), PAUSE_MAX);
     assert_eq!(queue.cpu_pause(now + WRITING_SPAN, MS), Duration::ZERO);
+}
+
+/// What a volume has done in the second half of a run of 12 s.
+struct Served {
+    /// For each shard.
+    mib_per_second: Vec<u32>,
+    slowest: Duration,
+    is_saturated: bool,
+}
+
+/// Lets shards, each with endless requests of one class, share a device.
+fn share_volume(classes: &[Class], mib_per_second: u32, latency: Duration) -> Served {
+    let volume = Arc::<VolumeLoad>::default();
+    let start = Instant::now();
+    let mut shards = Vec::new();
+    for class in classes {
+        shards.push(Scheduler::new(DirIndex::FIRST, Arc::clone(&volume)));
+        shards.last_mut().unwrap().push(start, *class, *class);
+    }
+    let mut device = VecDeque::<(Instant, usize, Ticket)>::new();
+    let mut free_at = start;
+    let mut requests = vec![0; classes.len()];
+    let mut slowest = Duration::ZERO;
+    for millis in 0..12_000 {
+        let now = start + millis * MS;
+        while let Some(&(_, shard, ticket)) = device.front().filter(|it| it.0 <= now) {
+            device.pop_front();
+            shards[shard].end(now, ticket, MIB as u64 / 4);
+            if millis >= 6000 {
+                requests[shard] += 1;
+                slowest = slowest.max(now - ticket.begun_at);
+            }
+        }
+        for (shard, queue) in shards.iter_mut().enumerate() {
+            while let Some(class) = queue.pop(now) {
+                free_at = free_at.max(now) + 250 * MS / mib_per_second;
+                device.push_back((free_at + latency, shard, queue.begin(now, class, MIB / 4)));
+                queue.push(now, class, class);
+            }
+            if millis % 1000 == 0 {
+                queue.tick();
+            }
+        }
+    }
+    let mib_per_second = requests.iter().map(|count| count / 24).collect();
+    Served { mib_per_second, slowest, is_saturated: volume.is_saturated() }
+}
+
+#[test]
+fn any_number_of_shards_share_any_device_evenly_with_a_short_queue() {
+    for (shards, rate, latency_ms, slowest_ms) in
+        [(1, 125, 1, 15), (32, 128, 1, 15), (8, 16, 1, 70), (4, 2000, 0, 15), (2, 250, 30, 100)]
+    {
+        let served = share_volume(&vec![Behind; shards as usize], rate, latency_ms * MS);
+        let rates = served.mib_per_second;
+        assert!(rates.iter().all(|it| *it >= rate * 95 / 100 / shards), "{rates:?} of {rate}");
+        assert!(served.slowest <= slowest_ms * MS, "{:?} at {rate}", served.slowest);
+        assert!(served.is_saturated);
+    }
+}
+
+#[test]
+fn readers_and_new_replicas_leave_a_full_volume_to_producers_and_still_advance() {
+    let rates = share_volume(&[Behind, Read, Read, CatchUp], 125, MS).mib_per_second;
+    assert!((100..115).contains(&rates[0]) && rates[1..].iter().sum::<u32>() >= 10, "{rates:?}");
+    let alone = share_volume(&[Read, CatchUp], 125, MS);
+    assert!(alone.mib_per_second.iter().all(|it| *it >= 60) && !alone.is_saturated);
+}
+
+#[test]
+fn a_shard_that_is_stuck_with_the_whole_window_does_not_stop_the_others() {
+    let mut bench = Bench::new();
+    bench.queue.volume.claim(8 * MIB as u64);
+    assert!((MS..100 * MS).contains(&bench.wait_of(Behind)));
 }

@@ -53,8 +53,9 @@ impl Observer {
             late.insert(fetch::API.name);
         }
         // A producer whose batches are costly to check, or begin many segments, causes its own
-        // wait.
-        if cx.shared.outcomes().are_producers_excused(now) {
+        // wait. So do producers that are faster than a volume.
+        let is_saturated = cx.shared.dirs.open.iter().any(|dir| dir.condition.load.is_saturated());
+        if is_saturated || cx.shared.outcomes().are_producers_excused(now) {
             late.remove(produce::API.name);
         }
         let late = late.into_iter().map(|api| Failing { api, symptom: Symptom::Late });

@@ -1,7 +1,9 @@
 //! The disk state that a shard's read path and write path share.
 
+use std::sync::Arc;
 use std::time::Instant;
 
+use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::scheduler::{Class, Scheduler, Ticket};
 use ringlog_dirs::space::SpaceAccount;
 use ringlog_ids::DirIndex;
@@ -82,17 +84,17 @@ pub struct DiskState {
 }
 
 impl DiskState {
-    /// The state for this many log directories.
-    pub fn new(dirs: usize) -> DiskState {
-        let state = |dir| DirState {
-            scheduler: Scheduler::new(dir),
+    /// The state for these log directories.
+    pub fn new(dirs: &[LogDir]) -> DiskState {
+        let state = |(index, dir): (DirIndex, &LogDir)| DirState {
+            scheduler: Scheduler::new(index, Arc::clone(&dir.condition.load)),
             space: SpaceAccount::default(),
             fences: Fences::default(),
             deleted_files: DeletedFiles::default(),
             device_cache: DeviceCache::default(),
             has_written: false,
         };
-        DiskState { dirs: DirIndex::all(dirs).map(state).collect(), ..DiskState::default() }
+        DiskState { dirs: DirIndex::enumerate(dirs).map(state).collect(), ..DiskState::default() }
     }
 
     /// Takes a request that is to start now, with its directory.

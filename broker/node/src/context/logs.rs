@@ -81,8 +81,8 @@ pub struct Hosted {
     eviction_key: Option<u64>,
     /// When the log was last read from the disk.
     pub read_at: Option<Instant>,
-    /// Whether the log is queued in the disk scheduler, for each of the two classes of writes.
-    pub waits_to_write: [bool; 2],
+    /// Whether the log is queued in the disk scheduler, for each of the three classes of writes.
+    pub waits_to_write: [bool; 3],
     /// Whether the log leaves the table once nothing is in flight. Its directory is removed too,
     /// unless the log leaves because its topic has become tiered.
     pub deleted: bool,
@@ -126,7 +126,7 @@ impl Hosted {
             reviewed: Reviewed::default(),
             eviction_key: None,
             read_at: None,
-            waits_to_write: [false; 2],
+            waits_to_write: [false; 3],
             deleted: false,
             is_damaged: false,
             failed_ms: None,
@@ -182,6 +182,11 @@ impl Hosted {
     /// Whether the log leaves the table as soon as its segments have all records.
     pub fn is_leaving(&self) -> bool {
         self.deleted || self.is_switching() || self.partition.requested_truncation().is_some()
+    }
+
+    /// Whether this follower copies records that its leader has acknowledged without it.
+    pub fn is_far_behind(&self) -> bool {
+        self.partition.is_catching_up() && self.partition.follower_lag() > 0
     }
 
     pub fn file(&self, id: FileId) -> Option<&File> {
@@ -432,6 +437,10 @@ impl LogTable for Logs {
             log: &mut partition.log,
             usage: &mut journals[kind as usize],
         })
+    }
+
+    fn count(&self) -> usize {
+        self.len()
     }
 
     fn keys_in(&self, dir: DirIndex) -> impl Iterator<Item = LogKey> {

@@ -98,7 +98,7 @@ impl Common {
                 audit: Default::default(),
             },
             logs: Logs::new(shared.dirs.open.len()),
-            disk: DiskState::new(shared.dirs.open.len()),
+            disk: DiskState::new(&shared.dirs.open),
             shared,
             counters: Counters::default(),
             log_limiter: LogLimiter::default(),
@@ -235,8 +235,7 @@ impl<'a> Context<'a> {
 
     /// Tells a directory's scheduler that a request has ended after it has moved `bytes`.
     pub fn end_ticket(&mut self, ticket: Ticket, bytes: u64) {
-        let load = &self.shared.dirs.open[ticket.dir].condition.load;
-        self.disk.dirs[ticket.dir].scheduler.end(self.core.now(), load, ticket, bytes);
+        self.disk.dirs[ticket.dir].scheduler.end(self.core.now(), ticket, bytes);
     }
 
     /// Sends a request to the bucket, which the broker must have. `then` runs on another thread,

@@ -11,17 +11,20 @@ use std::path::{Path, PathBuf};
 use ringlog_config::Io;
 use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
 use ringlog_dirs::log_dirs::Growth;
-use ringlog_dirs::scheduler::{BEHIND_BYTES_MIN, Class, Ticket};
+use ringlog_dirs::scheduler::{Class, Ticket};
 use ringlog_ids::DirIndex;
+use ringlog_metrics::log_dirs::saturation_warning;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::{DiskBegun, DiskKindOf};
 use ringlog_partition::slab::{DiskWorkKey, LogKey};
 use ringlog_shard::Queue;
 use ringlog_shard::fs::{DataDir, OpenMode};
+use ringlog_storage::journal::Kind;
 use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
 
 use crate::context::Context;
 use crate::context::disk::{DiskWork, LogOp, Queued};
+use crate::context::logs::Hosted;
 use crate::disk::space_monitor::may_preallocate;
 use crate::files::handles::FileJob;
 use crate::files::segment_file::{Lease, SegmentFile, open_segment};
@@ -53,36 +56,60 @@ impl DiskWriter {
     pub fn commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         let log = &hosted.partition.log;
-        let now = cx.core.now();
-        let class = if log.is_write_behind() { Class::Behind } else { Class::Commit };
+        if !log.has_writes() {
+            self.submit(cx, log_key, None, u64::MAX);
+            return;
+        }
         // Producers wait for a new segment's file, and for a busy log that has no journal.
-        let is_urgent = || log.awaits_file() || (class == Class::Commit && log.ops_in_flight() > 0);
-        if !log.has_writes() || is_urgent() {
-            self.submit(cx, log_key, None);
-        } else if !hosted.waits_to_write[class as usize] {
-            hosted.waits_to_write[class as usize] = true;
-            cx.disk.dirs[hosted.dir].scheduler.push(now, class, Queued::Commit(log_key, class));
+        let class = write_class(hosted);
+        if class == Class::Commit && (log.awaits_file() || log.ops_in_flight() > 0) {
+            self.submit(cx, log_key, None, u64::MAX);
+            return;
+        }
+        if !std::mem::replace(&mut hosted.waits_to_write[class as usize], true) {
+            let scheduler = &mut cx.disk.dirs[hosted.dir].scheduler;
+            scheduler.push(cx.core.now(), class, Queued::Commit(log_key, class));
+        }
+        if log.awaits_file() {
+            self.submit(cx, log_key, None, 0);
         }
     }
 
     /// Submits the operations of a log that has waited in the scheduler's queue.
     pub fn start_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey, class: Class) {
-        if let Some(hosted) = cx.logs.get_mut(log_key) {
-            hosted.waits_to_write[class as usize] = false;
-            self.submit(cx, log_key, Some(class));
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
+        hosted.waits_to_write[class as usize] = false;
+        let write_bytes = match class {
+            Class::Commit => u64::MAX,
+            _ => cx.shared.dirs.open[hosted.dir].condition.load.portion_bytes(),
+        };
+        if self.submit(cx, log_key, Some(class), write_bytes) && class != Class::Commit {
+            // The log may have more than its portion.
+            self.commit(cx, log_key);
         }
     }
 
-    /// Submits a log's pending disk operations. The writes count against the `queue` that the log
-    /// comes from.
-    fn submit(&mut self, cx: &mut Context<'_>, log_key: LogKey, queue: Option<Class>) {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
+    /// Submits a log's pending disk operations with about `write_bytes` of records, and returns
+    /// whether there were any. The writes count against the `queue` that the log comes from.
+    fn submit(
+        &mut self,
+        cx: &mut Context<'_>,
+        log_key: LogKey,
+        queue: Option<Class>,
+        write_bytes: u64,
+    ) -> bool {
+        let Some(hosted) = cx.logs.get_mut(log_key) else { return false };
         // A busy log would never be quiet enough to be moved. Its closing writes the rest.
         if hosted.is_switching() && !hosted.partition.log.needs_journal() && !cx.world.stopping {
-            return;
+            return false;
+        }
+        // A deleted log leaves once it is quiet, and need not write its backlog first.
+        if hosted.deleted && hosted.partition.log.ops_in_flight() > 0 {
+            return false;
         }
         let mut ops = std::mem::take(&mut self.ops);
-        hosted.partition.log.take_ops(&mut ops);
+        hosted.partition.log.take_ops_within(write_bytes, &mut ops);
+        let has_ops = !ops.is_empty();
         for op in ops.drain(..) {
             let may_open = || self.opens.is_empty() && cx.disk.handles.has_room();
             match op.kind {
@@ -91,6 +118,7 @@ impl DiskWriter {
             }
         }
         self.ops = ops;
+        has_ops
     }
 
     /// Submits one operation of a log.
@@ -114,9 +142,9 @@ impl DiskWriter {
         let begun = cx.counters.disk_begun(kind_of(&op.kind), cx.core.read_clock());
         // Only writes count in the scheduler. Its `begin` explains the units.
         let charge = match (&op.kind, queue) {
-            (DiskKind::Write { data, .. }, Some(Class::Behind)) => {
+            (DiskKind::Write { data, .. }, Some(class @ (Class::Behind | Class::CatchUp))) => {
                 drain_device(cx, log_key, data.0.len());
-                Some((Class::Behind, data.0.len().max(BEHIND_BYTES_MIN)))
+                Some((class, data.0.len()))
             }
             (DiskKind::Write { .. }, _) => Some((Class::Commit, usize::from(queue.is_some()))),
             _ => None,
@@ -327,8 +355,13 @@ impl DiskWriter {
         !self.opens.is_empty()
     }
 
-    /// Once a tick: repeats what found no descriptor.
+    /// Once a tick: reports a volume that is the limit, and repeats what found no descriptor.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
+        for (state, dir) in cx.disk.dirs.iter_mut().zip(&cx.shared.dirs.open) {
+            if state.scheduler.tick() {
+                tracing::warn!("{}", saturation_warning(&dir.path));
+            }
+        }
         cx.reserve_descriptors(cx.logs.len());
         cx.disk.handles.expire_readers(cx.core.now(), !self.retries.is_empty());
         for (dir, token, job) in self.retries.drain(..) {
@@ -343,12 +376,29 @@ impl DiskWriter {
     }
 }
 
+/// The class of a log's next writes. A backlog waits for its turn even if producers wait for it,
+/// because it would otherwise fill the disk's own queue.
+fn write_class(hosted: &Hosted) -> Class {
+    let log = &hosted.partition.log;
+    let usage = &hosted.journals[Kind::Cached as usize];
+    let has_backlog = usage.is_throttled || usage.dependent_bytes > log.config().gather_bytes;
+    if log.is_write_behind() || has_backlog {
+        Class::Behind
+    } else if hosted.is_far_behind() && !hosted.is_leaving() {
+        Class::CatchUp
+    } else {
+        Class::Commit
+    }
+}
+
 /// Counts a write behind a journal. Flushes the log if too many such bytes may be in the device's
 /// cache.
 fn drain_device(cx: &mut Context<'_>, log_key: LogKey, written: usize) {
     let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-    let journal_bytes = cx.shared.dirs.open[hosted.dir].journal_bytes;
-    if cx.disk.dirs[hosted.dir].device_cache.note_write(written as u64, journal_bytes) {
+    let journal_bytes = cx.shared.dirs.open[hosted.dir].journal_sizes.usual;
+    if journal_bytes > 0
+        && cx.disk.dirs[hosted.dir].device_cache.note_write(written as u64, journal_bytes)
+    {
         hosted.partition.log.flush();
     }
 }

@@ -41,7 +41,9 @@ use ringlog_partition::tier::{bucket, replica};
 use ringlog_partition::validate::ProduceError;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
+use ringlog_shard::fs::File;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
+use ringlog_storage::journal;
 use ringlog_storage::{
     AbortedPlan, AbortedSearch, Checked, CopyError, DiskError, Log, LogCopy, OpenError, Piece,
     RecoveryReport, Refill, SegmentCheck, Stored, Upload, UploadError,
@@ -370,8 +372,8 @@ pub enum Completion {
     Move(Box<MoveJob>),
     /// An attempt to close the log of a replica that has become tiered.
     LogClosed(DirIndex, TopicPartition, Result<(), DiskError>),
-    /// An attempt to empty the file of a journal.
-    JournalErased(DirIndex, ringlog_storage::journal::Kind, io::Result<()>),
+    /// A job on a file of a journal, with the file that it has opened.
+    JournalFile(DirIndex, journal::Kind, journal::FileJob, io::Result<Option<File>>),
     /// The free space has been measured.
     SpaceMeasured(DirIndex),
     /// An attempt to write the checkpoint files.

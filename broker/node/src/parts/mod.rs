@@ -542,8 +542,8 @@ impl Parts {
             Completion::LogClosed(dir, topic_partition, it) => {
                 self.lifecycle.log_closed(dir, topic_partition, it.is_ok())
             }
-            Completion::JournalErased(dir, kind, it) => {
-                self.disk.journals.erased(cx, dir, kind, it)
+            Completion::JournalFile(dir, kind, job, it) => {
+                self.disk.journals.file_job_done(cx, dir, kind, job, it)
             }
             Completion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
             Completion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),

@@ -95,7 +95,7 @@ pub fn snapshot(
         stalled_shares: parts.shares.partitions.stalled(),
         stuck_letters: parts.shares.partitions.stuck_letters(),
         has_internal_error: cx.counters.internal_errors.is_recent(cx.core.steady_ms()),
-        lacks_journal: cx.shared.config.journal_bytes > 0 && !parts.disk.journals.is_sound(),
+        lacks_journal: cx.shared.config.journal_sizes.usual > 0 && !parts.disk.journals.is_sound(),
         busy_percent: cx.core.busy_percent(cx.core.shard()),
         saturated_by: parts.produces.saturation.busiest_partitions(),
         waits: [clients.waits(cx), parts.produces.waits(cx)].concat(),
@@ -289,7 +289,7 @@ fn memory(cx: &mut Context<'_>, parts: &Parts, cached: u64) -> Vec<MemoryUse> {
     let reading = cx.core.pool().reading_bytes() as u64;
     let reading_budget = budget / READING_SHARE as u64;
     let (downloads, downloads_budget) = cx.downloads.memory();
-    let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_bytes).max();
+    let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_sizes.burst).max();
     let account = cx.account;
     let charged =
         Use::ALL.map(|it| share(it.name(), account.used(it) as u64, account.limit(it) as u64));

@@ -102,7 +102,8 @@ impl Node {
         for journal in fs::read_dir(self.mount_point.join("data/ringlog.journal-do-not-move"))? {
             let path = journal?.path();
             if path.extension().is_some_and(|it| it == "cached") && random.u8(..3) == 0 {
-                File::open(path)?.sync_all()?;
+                // A new file has another name for a moment.
+                File::open(path).map_or(Ok(()), |file| file.sync_all())?;
             }
         }
         Ok(())

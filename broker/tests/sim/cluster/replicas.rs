@@ -32,8 +32,8 @@ fn journaled(name: &str) -> Option<Vec<(i64, usize, Vec<u8>)>> {
     let snapshots = data.list(name).ok()?.into_iter();
     let flushed = snapshots.filter_map(|it| it.name.strip_suffix(".snapshot")?.parse().ok()).max();
     let mut found = Vec::new();
-    for journal in files.journals {
-        let bytes = data.read_file(journal.path()).ok()?;
+    for (journal, paths) in files.journals {
+        let bytes: Vec<_> = paths.iter().filter_map(|path| data.read_file(path).ok()).collect();
         let entries = Contents::parse(journal, &bytes, &files.fences).logs.remove(&log);
         let entries = entries.into_iter().flatten().filter(|it| Some(it.end_offset) > flushed);
         found.extend(entries.map(|it| (it.base_offset, it.position as usize, it.bytes.to_vec())));

@@ -112,7 +112,7 @@ fn deleted_records_leave_a_quiet_journal_and_the_others_survive_a_crash() {
                 "DeleteRecords" => story.connect(1).delete_records("doomed", 0, 3).await.unwrap(),
                 _ => {}
             }
-            let values: Vec<_> = (0..200).map(|number| number.to_string()).collect();
+            let values: Vec<_> = (0..270).map(|number| number.to_string()).collect();
             for value in &values {
                 sim::sleep(seconds(1) / 3).await;
                 story.produce("orders", value).await;
@@ -241,6 +241,28 @@ fn a_stalled_device_holds_up_acknowledgements_only_without_a_journal() {
             assert_eq!(story.produce("orders", &"x".repeat(500_000)).await > seconds(1), waits);
         });
     }
+}
+
+#[test]
+fn a_burst_is_taken_at_once_and_survives_a_kill_and_a_lasting_overload_is_only_a_warning() {
+    tell_with_log(ALONE, async |story, log| {
+        story.create_topic("orders", 1, &[1], &[]).await;
+        story.produce("orders", "first").await;
+        let broker = story.broker(1);
+        broker.machine.disk(0).slow_down(seconds(1) / 5, seconds(600));
+        let value = "x".repeat(500_000);
+        let mut waits = Vec::new();
+        for _ in 0..70 {
+            waits.push(story.produce("orders", &value).await);
+        }
+        assert!(waits[..20].iter().all(|it| *it < seconds(1) / 10), "{waits:?}");
+        assert!(waits.iter().all(|it| *it < seconds(2)), "{waits:?}");
+        assert_problems(&story, 1, &[]).await;
+        assert_logged(&log.take(), &["WARN", "is at its limit"]);
+        story.kill(1);
+        broker.machine.disk(0).slow_down(Duration::ZERO, Duration::ZERO);
+        assert_eq!(start_and_consume(&story).await.len(), 71);
+    });
 }
 
 #[test]

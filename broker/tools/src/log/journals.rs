@@ -46,11 +46,12 @@ pub fn verify(
     for it in &files.unknown {
         out.damage(&dir.join(it), None, "it is no known journal");
     }
-    for name in files.journals {
-        let path = data.join(name.path());
-        let Some(bytes) = out.check(&path, read(&path)) else { continue };
+    for (name, paths) in files.journals {
+        let path = data.join(name.path("*"));
+        let paths = paths.iter().map(|it| data.join(it));
+        let bytes: Vec<_> = paths.filter_map(|it| out.check(&it, read(&it))).collect();
         let Contents { logs, lost_bytes, is_torn } = Contents::parse(name, &bytes, &files.fences);
-        if lost_bytes > 0 {
+        if lost_bytes > 0 && files.is_listed {
             out.damage(&path, None, format!("{lost_bytes} bytes of the journal are unreadable"));
         } else if is_torn {
             out.note(&path, None, "the last write is incomplete or damaged: a start leaves it out");

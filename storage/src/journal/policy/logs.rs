@@ -3,7 +3,7 @@
 use ringlog_wire::TopicPartition;
 
 use crate::journal::Kind;
-use crate::{FileId, Log, Memory};
+use crate::{Log, Memory};
 
 /// The open logs of a shard.
 pub trait LogTable {
@@ -19,6 +19,9 @@ pub trait LogTable {
 
     /// Like [`LogTable::log`], for changes.
     fn log_mut(&mut self, key: Self::Key, kind: Kind) -> Option<LogMut<'_, Self::Memory>>;
+
+    /// The number of logs.
+    fn count(&self) -> usize;
 
     /// The logs of a directory.
     fn keys_in(&self, dir: Self::Dir) -> impl Iterator<Item = Self::Key>;
@@ -50,8 +53,8 @@ pub struct Usage {
     pub(super) first_pin: u64,
     /// The number of the log's newest pin.
     pub(super) last_pin: Option<u64>,
-    /// The log's newest segment that the journal watches for a deletion.
-    pub(super) last_file: Option<FileId>,
+    /// Whether the log waits in line until the disk has made room in the journal.
+    pub is_throttled: bool,
     /// [`Log::dependent_bytes`] at the owner's last count. A failed log counts as 0, because
     /// slower producers would not help it.
     pub dependent_bytes: u64,

@@ -16,38 +16,43 @@
 //!  └────────────────────┴─────────────────────┴───────────────────────────┘
 //! ```
 //!
+//! When producers are faster than the disk, the journal grows up to a limit. Beyond it, busy logs
+//! are *throttled*: they wait in line, and join a group as fast as the disk stores older records.
+//!
 //! Invariants:
 //! - At most one group is under way.
 //! - A log learns that its records are journaled only if every operation of the group succeeded.
 //! - No frame overwrites an entry that a log still needs (see [`room`]).
 
-mod erasure;
 mod logs;
 mod room;
+mod rotation;
 mod route;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use self::erasure::{Erasure, Stage};
 pub use self::logs::{LogMut, LogTable, Usage};
 use self::room::Room;
+use self::rotation::Rotation;
+pub use self::rotation::{FileAction, FileJob};
 pub use self::route::{Bypass, Conditions, HeldMemory, Route};
-use super::{ENTRY_HEADER_BYTES, Fences, FrameHeader, Kind};
-use crate::{BLOCK_BYTES, CHUNK_SIZES, Extent, Log, LogConfig};
+use super::{ENTRY_HEADER_BYTES, Fences, FrameHeader, Kind, Sizes};
+use crate::{BLOCK_BYTES, CHUNK_SIZES, Extent, Log};
 
 /// The size of the largest frame. It stays in the CPU's cache between its copy, its checksum and
 /// its write.
 pub const FRAME_BYTES_MAX: usize = 256 << 10;
 /// A flush is slower when the file has grown, so a flushed journal grows by the largest write.
 const GROWTH_BYTES: u64 = CHUNK_SIZES[CHUNK_SIZES.len() - 1] as u64;
-/// One log may add 1/16 of the cached journal at a time, so that it cannot crowd out the others.
+/// One log may add 1/16 of the usual size at a time, so that it cannot crowd out the others.
 const LARGE_WRITE_SHARE: u64 = 16;
 /// A journal counts as full when only 1/64 of it is spare. A group would probably not fit, and
 /// its records would have been copied in vain.
 const FULL_SHARE: u64 = 64;
-/// A log has to store the records that lie 1/2 of the journal back. The other half takes the new
+/// A log has to store the records that lie 1/2 of the usual size back. The rest takes the new
 /// records while the disk does that.
 const OVERDUE_SHARE: u64 = 2;
 /// The copies of failed logs may take 1/2 of the free room. The rest is for headers, padding and
@@ -61,6 +66,14 @@ const LOGS_PER_TICK: usize = 16;
 /// With more waiting logs than this, those writes would never catch up. The logs are then left to
 /// the round of checkpoints, so that each costs one write in a minute.
 const QUIET_LOGS_MAX: u64 = 128;
+/// The logs store the records of a cached file of this age, so that Linux does not write it back.
+const WRITE_BACK_AGE: Duration = Duration::from_secs(20);
+/// With fewer bytes than this for each log, their writes would cost more than the write-back.
+const WORTHWHILE_BYTES: u64 = 2 * BLOCK_BYTES;
+/// The logs store the records of any file of this age, so that deleted records leave the journal.
+const ERASURE_AGE: Duration = Duration::from_secs(75);
+/// Each second, 1/4 of the waiting logs do that.
+const ERASURE_SHARE: u64 = 4;
 /// How long a journal is left out after it had no room or no memory for a group.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(10);
 /// How long the cached journal is left out after a failed write.
@@ -96,7 +109,7 @@ impl WriteMode {
 
 /// Where and how the owner has to write a frame.
 pub struct Placement {
-    /// The position in the journal's file.
+    /// The position in the journal's active file.
     pub at: u64,
     /// The frame's header.
     pub header: FrameHeader,
@@ -127,6 +140,8 @@ enum Phase {
 /// The group that is under way, or else the last one.
 struct Group<Key> {
     begun_at: Option<Instant>,
+    /// The group's [`FrameHeader::needed_from`].
+    needed_from: u64,
     /// The room that the group's frames take.
     bytes: u64,
     extents: Vec<(Key, Extent)>,
@@ -150,7 +165,13 @@ pub struct Policy<T: LogTable> {
     kind: Kind,
     mode: WriteMode,
     room: Room<T>,
-    erasure: Erasure<T>,
+    rotation: Rotation,
+    /// Whether a frame has to release a file, even if there are no records.
+    wants_frame: bool,
+    /// The throttled logs, in the order of their arrival.
+    throttled: VecDeque<T::Key>,
+    /// In this turn, a log is throttled if it has more unstored bytes than this.
+    throttle_above: Option<u64>,
     /// The logs that wait for the next group.
     waiting: Vec<T::Key>,
     phase: Phase,
@@ -159,27 +180,34 @@ pub struct Policy<T: LogTable> {
     closed: Option<Bypass>,
     pause: Option<Pause>,
     has_failed: bool,
-    /// The size of a flushed journal's file.
-    file_bytes: u64,
     next_search: Option<Instant>,
 }
 
 impl<T: LogTable> Policy<T> {
-    /// The policy for an empty journal of `size` bytes.
-    pub fn new(dir: T::Dir, kind: Kind, mode: WriteMode, size: u64) -> Policy<T> {
-        assert!(size > 0, "a journal has room");
-        assert!(size.is_multiple_of(BLOCK_BYTES), "every lap begins at a block");
+    /// The policy for an empty journal, whose first file is open.
+    pub fn new(dir: T::Dir, kind: Kind, mode: WriteMode, mut sizes: Sizes) -> Policy<T> {
+        assert!(0 < sizes.usual && sizes.usual <= sizes.burst, "a journal has room");
+        sizes.usual = sizes.usual.next_multiple_of(BLOCK_BYTES);
+        sizes.burst = sizes.burst.next_multiple_of(BLOCK_BYTES);
+        if kind == Kind::Flushed {
+            // It is no faster than the disk, so it cannot absorb a burst.
+            sizes.burst = sizes.usual;
+        }
         assert!(kind == Kind::Cached || mode == WriteMode::Submitted, "a flush must not block");
         Policy {
             dir,
             kind,
             mode,
-            room: Room::new(dir, kind, size),
-            erasure: Erasure::new(),
+            room: Room::new(dir, kind, sizes),
+            rotation: Rotation::new(kind, sizes.burst),
+            wants_frame: false,
+            throttled: VecDeque::new(),
+            throttle_above: None,
             waiting: Vec::new(),
             phase: Phase::Idle,
             group: Group {
                 begun_at: None,
+                needed_from: 0,
                 bytes: 0,
                 extents: Vec::new(),
                 carried: Vec::new(),
@@ -189,7 +217,6 @@ impl<T: LogTable> Policy<T> {
             closed: Some(Bypass::NoJournal),
             pause: None,
             has_failed: false,
-            file_bytes: 0,
             next_search: None,
         }
     }
@@ -205,18 +232,17 @@ impl<T: LogTable> Policy<T> {
         self.room.used()
     }
 
-    /// Whether the journal has met a disk error, and no records were journaled since.
+    /// Whether the journal's last write, or the last job on its files, has met a disk error.
     pub fn has_failed(&self) -> bool {
-        self.has_failed
+        self.has_failed || self.rotation.has_failed
     }
 
     /// Frees room, has logs store their overdue records, and decides whether the journal takes
     /// records in this turn.
     #[inline]
     pub fn begin_turn(&mut self, now: Instant, logs: &mut T, conditions: &Conditions) {
-        let erasing = self.erasure.is_under_way().then_some(Bypass::Erasing);
-        let drain = conditions.reason_to_drain(self.room.size()).or(erasing);
-        let overdue = self.room.head().saturating_sub(self.room.size() / OVERDUE_SHARE);
+        let drain = conditions.reason_to_drain(self.room.sizes.usual);
+        let overdue = self.room.head().saturating_sub(self.room.sizes.usual / OVERDUE_SHARE);
         self.room.release(logs);
         self.room.demand(logs, if drain.is_some() { u64::MAX } else { overdue }, usize::MAX);
         let stop = conditions.is_stopping.then_some(Bypass::Stopping);
@@ -236,6 +262,42 @@ impl<T: LogTable> Policy<T> {
         {
             self.carry_failed_logs(now, logs);
         }
+        let backlog_bytes_max = match self.kind {
+            Kind::Cached => conditions.backlog_bytes_max(),
+            Kind::Flushed => u64::MAX,
+        };
+        self.room.limit_unstored(logs, backlog_bytes_max);
+        self.admit_throttled(logs);
+        // A stranded log has no pin, so a frame would declare its records to be stored.
+        self.wants_frame &= !conditions.has_stranded_logs && !conditions.is_stopping;
+        if self.wants_frame && self.has_failed {
+            match self.kind {
+                // On a full disk, the frame needs the space that it would release. If it fails
+                // again, a crash leads only to a false alarm in the log.
+                Kind::Cached => self.rotation.released = self.room.tail(),
+                // The failed write has left a gap, which no frame may declare to be needed.
+                Kind::Flushed => self.wants_frame = self.room.used() == 0,
+            }
+        }
+    }
+
+    /// Lets throttled logs join the next group, as far as the disk has made room.
+    #[inline]
+    fn admit_throttled(&mut self, logs: &mut T) {
+        let mut allowance = self.room.allowance(logs);
+        while allowance > 0
+            && self.phase == Phase::Idle
+            && let Some(key) = self.throttled.pop_front()
+        {
+            let Some(LogMut { log, usage, .. }) = logs.log_mut(key, self.kind) else { continue };
+            usage.is_throttled = false;
+            if log.journal_kind() == self.kind && !log.is_failed() {
+                allowance = allowance.saturating_sub(log.journal_backlog(self.kind).unwrap_or(0));
+                self.enqueue(key, usage);
+            }
+        }
+        let is_full = allowance == 0 || !self.throttled.is_empty();
+        self.throttle_above = is_full.then(|| self.room.quiet_bytes(logs));
     }
 
     #[inline]
@@ -265,44 +327,37 @@ impl<T: LogTable> Policy<T> {
         }
     }
 
-    /// Once a second: has the logs of a quiet shard complete their segments, and looks for deleted
-    /// records.
-    pub fn tick(&mut self, logs: &mut T) {
-        self.erasure.tick(logs, self.kind, self.room.head(), self.room.size());
-        if self.room.waiting_pins() <= QUIET_LOGS_MAX {
+    /// Once a second, before [`Policy::begin_turn`]: has the logs of a quiet shard complete their
+    /// segments, and all logs store the records of old files.
+    pub fn tick(&mut self, now: Instant, logs: &mut T) {
+        let pins = self.room.waiting_pins();
+        if pins <= QUIET_LOGS_MAX {
             self.room.demand(logs, u64::MAX, LOGS_PER_TICK);
         }
+        let (age, count) = match self.kind {
+            Kind::Cached if self.room.used() >= pins * WORTHWHILE_BYTES => (WRITE_BACK_AGE, pins),
+            _ => (ERASURE_AGE, pins.div_ceil(ERASURE_SHARE)),
+        };
+        self.room.demand(logs, self.rotation.end_of_files_older_than(now, age), count as usize);
+        self.wants_frame = self.rotation.awaits_release(self.room.tail());
+        self.rotation.tick();
     }
 
-    /// After [`Policy::begin_turn`]: returns whether the owner has to empty the file and flush it.
-    /// The owner then calls [`Policy::erased`].
+    /// Returns whether the owner has to write the next frames to the file that it has opened last.
     #[inline]
-    pub fn begin_erasure(&mut self, logs: &T, conditions: &Conditions) -> bool {
-        if self.erasure.stage != Stage::Draining || conditions.is_stopping {
-            return false;
-        }
-        let oldest = self.room.oldest();
-        let log = oldest.and_then(|key| logs.log(key, self.kind));
-        if conditions.has_stranded_logs || log.is_some_and(|(log, _)| log.is_failed()) {
-            // Such a log cannot store its records, so the journal has their only copy.
-            self.erasure.stage = Stage::Due;
-        } else if oldest.is_none() && self.phase == Phase::Idle {
-            self.erasure.stage = Stage::Truncating;
-        }
-        self.erasure.stage == Stage::Truncating
+    pub fn rotate(&mut self, now: Instant) -> bool {
+        self.phase == Phase::Idle && self.rotation.rotate(now, self.room.head(), self.room.used())
     }
 
-    /// The owner has tried to empty the file. A failed attempt is repeated later.
-    pub fn erased(&mut self, has_succeeded: bool) {
-        assert_eq!(self.erasure.stage, Stage::Truncating);
-        if has_succeeded {
-            self.room.rewind();
-            self.erasure.finish(self.room.head());
-            self.file_bytes = 0;
-        } else {
-            self.erasure.stage = Stage::Due;
-            self.has_failed = true;
-        }
+    /// The next job on the journal's files. The owner reports it to [`Policy::file_job_done`].
+    #[inline]
+    pub fn next_file_job(&mut self, now: Instant) -> Option<FileJob> {
+        self.rotation.next_job(now, self.room.head(), self.room.used())
+    }
+
+    /// A job has ended. One that has failed is repeated after the next tick.
+    pub fn file_job_done(&mut self, job: FileJob, has_succeeded: bool) {
+        self.rotation.job_done(job, has_succeeded);
     }
 
     /// Decides where a log's new records go. Those for the journal join its next group. The owner
@@ -313,10 +368,10 @@ impl<T: LogTable> Policy<T> {
         key: T::Key,
         log: &Log<T::Memory>,
         usage: &mut Usage,
-        is_leaving: bool,
+        is_awaited: bool,
     ) -> Route {
-        if is_leaving {
-            return Route::Segment(Bypass::LogLeaving);
+        if !is_awaited {
+            return Route::Segment(Bypass::NotAwaited);
         }
         if log.is_failed() {
             return Route::Segment(Bypass::LogFailed);
@@ -326,7 +381,14 @@ impl<T: LogTable> Policy<T> {
         if backlog == Ok(0) {
             return Route::Journal;
         }
-        match backlog.and_then(|bytes| self.admit(bytes, log.config())) {
+        let unstored = usage.dependent_bytes + backlog.unwrap_or(0);
+        match backlog.and_then(|bytes| self.admit(bytes, log, usage)) {
+            Ok(()) if !usage.is_waiting && self.throttle_above.is_some_and(|it| unstored > it) => {
+                if !std::mem::replace(&mut usage.is_throttled, true) {
+                    self.throttled.push_back(key);
+                }
+                Route::Segment(Bypass::JournalFull)
+            }
             Ok(()) => {
                 self.enqueue(key, usage);
                 Route::Journal
@@ -337,21 +399,30 @@ impl<T: LogTable> Policy<T> {
 
     /// Checks that the journal can take this many new bytes of one log.
     #[inline]
-    fn admit(&self, bytes: u64, config: &LogConfig) -> Result<(), Bypass> {
+    fn admit(&self, bytes: u64, log: &Log<T::Memory>, usage: &Usage) -> Result<(), Bypass> {
+        let usual = self.room.sizes.usual;
         let bytes_max = match self.kind {
-            Kind::Cached => self.room.size() / LARGE_WRITE_SHARE,
+            // A write of its own would first have to wait for the log's backlog.
+            Kind::Cached => usage.dependent_bytes.clamp(usual / LARGE_WRITE_SHARE, usual / 2),
             // The disk sees each byte of this journal twice, which a large write is not worth.
-            Kind::Flushed => config.gather_bytes,
+            Kind::Flushed => log.config().gather_bytes,
         };
         if let Some(reason) = self.closed {
             Err(reason)
-        } else if self.room.spare() <= self.room.size() / FULL_SHARE {
+        } else if self.spare() <= bytes.max(usual / FULL_SHARE) || log.is_timed_flush_late() {
             Err(Bypass::JournalFull)
         } else if bytes > bytes_max {
             Err(Bypass::LargeWrite)
         } else {
             Ok(())
         }
+    }
+
+    /// The bytes that new records may take. No file outgrows the journal if no other can be opened.
+    #[inline]
+    fn spare(&self) -> u64 {
+        let position = self.rotation.position(self.room.head());
+        self.room.spare().min(self.room.sizes.burst.saturating_sub(position))
     }
 
     #[inline]
@@ -362,23 +433,27 @@ impl<T: LogTable> Policy<T> {
         }
     }
 
-    /// When the next group may begin, unless it is empty or has to wait for the group before it.
+    /// Whether a group can begin: it has something to write, and the group before it has ended.
     #[inline]
-    pub fn deadline(&self, now: Instant, logs: &T) -> Option<Instant> {
-        if self.waiting.is_empty() || self.phase != Phase::Idle {
-            return None;
-        }
-        Some(self.group.begun_at.map_or(now, |at| at + self.room.delay(logs, self.group.bytes)))
+    pub fn is_group_due(&self) -> bool {
+        self.phase == Phase::Idle && (self.wants_frame || !self.waiting.is_empty())
     }
 
-    /// Begins the next group if its time has come, and returns whether it did. The owner then calls
+    /// Whether the owner has to write a frame for the group even if it has no entries.
+    #[inline]
+    pub fn wants_frame(&self) -> bool {
+        self.wants_frame
+    }
+
+    /// Begins the next group if it is due, and returns whether it did. The owner then calls
     /// [`Policy::add_log`] for each of [`Policy::waiting`], and at last [`Policy::seal_group`].
     #[inline]
-    pub fn begin_group(&mut self, now: Instant, logs: &T) -> bool {
-        let is_due = self.deadline(now, logs).is_some_and(|at| at <= now);
+    pub fn begin_group(&mut self, now: Instant) -> bool {
+        let is_due = self.is_group_due();
         if is_due {
             self.phase = Phase::Building;
             self.group.begun_at = Some(now);
+            self.group.needed_from = self.room.tail();
             self.group.bytes = 0;
         }
         is_due
@@ -410,7 +485,7 @@ impl<T: LogTable> Policy<T> {
         let is_admitted = if log.is_failed() {
             self.closed.is_none()
         } else {
-            log.journal_backlog(self.kind).and_then(|it| self.admit(it, log.config())).is_ok()
+            log.journal_backlog(self.kind).and_then(|it| self.admit(it, log, usage)).is_ok()
         };
         if !is_admitted {
             return logs.wake(key);
@@ -425,7 +500,6 @@ impl<T: LogTable> Policy<T> {
         log.unjournaled(self.kind, out);
         for extent in out {
             self.room.pin(key, usage, extent);
-            self.erasure.note_entry(key, usage, extent.file);
             self.group.extents.push((key, extent.clone()));
         }
     }
@@ -437,15 +511,13 @@ impl<T: LogTable> Policy<T> {
     }
 
     /// Finds the place for a frame of `size` bytes. If there is none, the group has a setback.
-    ///
-    /// The last frame of a lap reaches past the journal's size, and the next lap leaves as many
-    /// bytes unused at the start of the file.
     #[inline]
     pub fn place_frame(&mut self, fences: &Fences, size: usize) -> Option<Placement> {
         assert_eq!(self.phase, Phase::Building);
         assert!(!self.has_setback(), "no frame follows a missing one");
         assert!(size <= FRAME_BYTES_MAX);
-        let at = self.room.head() % self.room.size();
+        self.wants_frame = false;
+        let at = self.rotation.position(self.room.head());
         let mut end = at + size as u64;
         // Only the last frame of a group is not full. Zeros behind it overlap no write in flight.
         let is_last = size + ENTRY_HEADER_BYTES < FRAME_BYTES_MAX;
@@ -454,20 +526,20 @@ impl<T: LogTable> Policy<T> {
             // The kernel would have to read a page that is not cached and is only partly written.
             end = end.next_multiple_of(BLOCK_BYTES);
         }
-        let room = if self.group.carried.is_empty() { self.room.spare() } else { self.room.free() };
+        let frees_room = self.group.extents.is_empty() || !self.group.carried.is_empty();
+        let room = if frees_room { self.room.free() } else { self.spare() };
         if end - at > room {
             self.group.setback = Some(Bypass::JournalFull);
             return None;
         }
-        if self.kind == Kind::Flushed && end > self.file_bytes {
-            if is_last {
-                end = (at + GROWTH_BYTES).min(self.room.size()).max(end);
-            }
-            self.file_bytes = end;
+        if self.kind == Kind::Flushed && is_last && end > self.rotation.active_size() {
+            let growth = GROWTH_BYTES.min(self.room.sizes.usual / super::FILES as u64);
+            end = end.max(at + growth.next_multiple_of(BLOCK_BYTES));
         }
+        self.rotation.note_write(end);
         let header = FrameHeader {
             sequence: self.room.head(),
-            needed_from: self.room.tail(),
+            needed_from: self.group.needed_from,
             era: fences.era(),
         };
         Some(Placement { at, header, padding: (end - at) as usize - size })
@@ -504,6 +576,9 @@ impl<T: LogTable> Policy<T> {
     pub fn seal_group(&mut self, now: Instant, logs: &mut T) {
         assert_eq!(self.phase, Phase::Building);
         self.waiting.clear();
+        if !self.group.extents.is_empty() {
+            self.rotation.note_records(now);
+        }
         self.room.pace(logs, self.group.bytes);
         if self.group.writes_in_flight == 0 {
             self.end_group(now, logs);
@@ -543,10 +618,13 @@ impl<T: LogTable> Policy<T> {
 
     /// Tells the group's logs that the journal has their records.
     fn confirm_group(&mut self, logs: &mut T) {
+        if self.group.bytes > 0 {
+            self.rotation.released = self.group.needed_from;
+            self.has_failed &= self.kind == Kind::Flushed;
+        }
         for (key, extent) in self.group.extents.drain(..) {
             if let Some(LogMut { log, .. }) = logs.log_mut(key, self.kind) {
                 log.journaled(self.kind, &extent);
-                self.has_failed = false;
             }
             logs.wake(key);
         }
@@ -563,6 +641,7 @@ impl<T: LogTable> Policy<T> {
             logs.wake(key);
         }
         self.group.carried.clear();
+        self.wants_frame = false;
         let is_error = reason == Bypass::JournalFailed;
         let until = now + if is_error { ERROR_PAUSE } else { SHORTAGE_PAUSE };
         self.has_failed |= is_error;

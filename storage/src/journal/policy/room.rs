@@ -1,38 +1,31 @@
 //! Decides which part of a journal may be overwritten, and which logs must write to free more.
 //!
-//! Positions here are sequence numbers: they count the journal's bytes over all laps.
-//! A *lap* is one pass through the file, which is a ring buffer. A *pin* keeps a log's entries from
-//! being overwritten. To *demand* a pin is to tell its log to store those records in its segment.
+//! Positions here are sequence numbers: they count all bytes that the journal has ever had. A *pin*
+//! keeps a log's entries from being overwritten. To *demand* a pin is to tell its log to store
+//! those records in its segment.
 //!
 //! Invariant: for every entry whose bytes are not stored in their segment, there is a pin at or
 //! before the entry's frame. The journal is never overwritten from its oldest pin on.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use super::logs::{LogMut, LogTable, Usage};
-use crate::journal::Kind;
+use crate::journal::{Kind, Sizes};
 use crate::{Extent, FileId};
 
 /// New records leave 1/16 of the journal free. A failed log cannot store its records, so its pin
 /// moves only if there is room for a new copy of them.
 const RESERVE_SHARE: u64 = 16;
-/// Logs keep pace with the producers once 1/4 of the journal is not stored. Their entries then span
-/// half of the journal, which is where they would become overdue all at once.
+/// Logs keep pace with the producers once 1/4 of the usual size is not stored. Their entries then
+/// span half of it, which is where they would become overdue all at once.
 const PACING_SHARE: u64 = 4;
-/// When logs take turns, their entries span twice as many bytes as are not stored, because the
-/// average log is halfway to its next write.
-const SPAN_PER_UNSTORED_BYTE: u64 = 2;
-/// Writes are delayed once the entries span 5/8 of the journal. A disk that keeps up needs 4/8, and
-/// some more for its writes in flight.
-const DELAY_FROM_EIGHTHS: u64 = 5;
-/// A pin covers a log's entries in 1/16 of the journal, which bounds the number of pins.
-const PINS_PER_LAP: u64 = 16;
-/// The delay for each byte when the journal is 78 % full, in nanoseconds. The value only decides
-/// how full the journal of a slow disk becomes, and not how fast its producers are.
-const DELAY_NS_PER_BYTE: u64 = 4;
-/// The longest delay after one write.
-const DELAY_MAX: Duration = Duration::from_millis(250);
+/// Busy logs wait once their entries span 13/16 of the journal. Quiet logs use the rest.
+const SPAN_SIXTEENTHS_MAX: u64 = 13;
+/// They also wait once 11/16 of the journal is not stored. That figure falls with every write,
+/// while the span falls in jumps.
+const UNSTORED_SIXTEENTHS_MAX: u64 = 11;
+/// A pin covers a log's entries in 1/16 of the usual size, which bounds the number of pins.
+const PIN_SHARE: u64 = 16;
 
 /// Keeps the journal from `sequence` on, until a segment is stored up to `position`.
 struct Pin<Key> {
@@ -47,8 +40,11 @@ pub struct Room<T: LogTable> {
     /// The log directory.
     dir: T::Dir,
     kind: Kind,
-    /// The bytes of one lap.
-    size: u64,
+    pub sizes: Sizes,
+    /// The most bytes that may depend on the journal before busy logs wait.
+    unstored_max: u64,
+    /// The bytes that depended on it when that limit was set.
+    last_unstored: u64,
     /// Where the next frame begins.
     head: u64,
     /// Oldest first. Pins are numbered in the order in which they are made.
@@ -62,13 +58,31 @@ pub struct Room<T: LogTable> {
 }
 
 impl<T: LogTable> Room<T> {
-    pub fn new(dir: T::Dir, kind: Kind, size: u64) -> Room<T> {
-        Room { dir, kind, size, head: 0, pins: VecDeque::new(), first: 0, demanded: 0, lead: 0 }
+    pub fn new(dir: T::Dir, kind: Kind, sizes: Sizes) -> Room<T> {
+        let pins = VecDeque::new();
+        Room {
+            dir,
+            kind,
+            sizes,
+            unstored_max: 0,
+            last_unstored: 0,
+            head: 0,
+            pins,
+            first: 0,
+            demanded: 0,
+            lead: 0,
+        }
     }
 
+    /// Sets how many unstored bytes the disk allows. If more are there already, the limit falls by
+    /// half of what the disk stores, so that producers keep the other half.
     #[inline]
-    pub fn size(&self) -> u64 {
-        self.size
+    pub fn limit_unstored(&mut self, logs: &T, bytes: u64) {
+        let unstored = self.unstored(logs);
+        let before = std::mem::replace(&mut self.last_unstored, unstored);
+        let stored = before.saturating_sub(unstored);
+        let floor = self.unstored_max.min(before).saturating_sub(stored / 2);
+        self.unstored_max = bytes.max(floor).min(self.sizes.burst / 16 * UNSTORED_SIXTEENTHS_MAX);
     }
 
     #[inline]
@@ -81,12 +95,6 @@ impl<T: LogTable> Room<T> {
     pub fn advance(&mut self, bytes: u64) {
         assert!(bytes <= self.free(), "a frame overwrites no pinned entry");
         self.head += bytes;
-    }
-
-    /// Lets the next frame begin a lap.
-    pub fn rewind(&mut self) {
-        assert!(self.pins.is_empty(), "a replay would take the gap for damage");
-        self.head = self.head.next_multiple_of(self.size);
     }
 
     /// Where the oldest needed frame begins.
@@ -102,13 +110,13 @@ impl<T: LogTable> Room<T> {
 
     #[inline]
     pub fn free(&self) -> u64 {
-        self.size - self.used()
+        self.sizes.burst - self.used()
     }
 
     /// The free bytes that new records may use. The rest is kept for copies of failed logs.
     #[inline]
     pub fn spare(&self) -> u64 {
-        self.free().saturating_sub(self.size / RESERVE_SHARE)
+        self.free().saturating_sub(self.sizes.burst / RESERVE_SHARE)
     }
 
     /// The number of the next pin.
@@ -134,8 +142,9 @@ impl<T: LogTable> Room<T> {
         let file = extent.file;
         let position = extent.positions.end;
         let last = usage.last_pin.filter(|number| *number >= self.demanded);
+        let reach = self.sizes.usual / PIN_SHARE;
         match last.map(|number| &mut self.pins[(number - self.first) as usize]) {
-            Some(pin) if pin.file == file && sequence < pin.sequence + self.size / PINS_PER_LAP => {
+            Some(pin) if pin.file == file && sequence < pin.sequence + reach => {
                 pin.position = position;
             }
             _ => {
@@ -200,11 +209,11 @@ impl<T: LogTable> Room<T> {
     /// Keeps the segments in step with a write of `bytes`.
     ///
     /// Beyond [`PACING_SHARE`], the oldest logs write as much as comes in. So logs that began
-    /// together take turns after the first lap.
+    /// together take turns after a while.
     #[inline]
     pub fn pace(&mut self, logs: &mut T, bytes: u64) {
         let unstored = self.unstored(logs);
-        let slack = self.size / PACING_SHARE;
+        let slack = (self.sizes.usual / PACING_SHARE).min(self.unstored_max / 2);
         if unstored > slack {
             while self.lead < bytes
                 && let Some(demanded) = self.demand_next(logs, self.head.saturating_sub(slack))
@@ -215,17 +224,15 @@ impl<T: LogTable> Room<T> {
         }
     }
 
-    /// How long the next write has to wait after one of `bytes`.
-    ///
-    /// The delay begins when the entries reach [`DELAY_FROM_EIGHTHS`], or are about to. It grows
-    /// until the producers are as slow as the disk. Without it, they would alternate between full
-    /// speed and a standstill.
+    /// How many more bytes busy logs may add now.
     #[inline]
-    pub fn delay(&self, logs: &T, bytes: u64) -> Duration {
-        let span = self.used().max(SPAN_PER_UNSTORED_BYTE * self.unstored(logs));
-        let excess = span.saturating_sub(self.size / 8 * DELAY_FROM_EIGHTHS);
-        let left = (self.spare() + self.used()).saturating_sub(span).max(1);
-        Duration::from_nanos((bytes * DELAY_NS_PER_BYTE).saturating_mul(excess) / left)
-            .min(DELAY_MAX)
+    pub fn allowance(&self, logs: &T) -> u64 {
+        let by_span = (self.sizes.burst / 16 * SPAN_SIXTEENTHS_MAX).saturating_sub(self.used());
+        by_span.min(self.unstored_max.saturating_sub(self.unstored(logs)))
+    }
+
+    /// A log with at most this many unstored bytes is quiet: it has a quarter of its fair share.
+    pub fn quiet_bytes(&self, logs: &T) -> u64 {
+        self.unstored_max / (4 * logs.count().max(1) as u64)
     }
 }

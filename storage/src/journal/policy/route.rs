@@ -2,6 +2,11 @@
 
 use crate::journal::Kind;
 
+/// A journal takes as many records as the disk can store in this many seconds. So its files are
+/// empty before Linux writes them back, and a stop or a replay takes little more than that time.
+const BACKLOG_SECONDS_MAX: u64 = 12;
+/// The backlog may take 1/4 of the disk's spare space, which it needs twice.
+const BACKLOG_SPACE_SHARE: u64 = 4;
 /// Unwritten records may take 1/2 of the buffer pool. They cannot be evicted, and requests and
 /// reads need the other half.
 const HELD_MEMORY_SHARE: u64 = 2;
@@ -33,14 +38,13 @@ pub enum Bypass {
     TooMuchUnwritten,
     /// The journal has no room until older records are stored in their segments.
     JournalFull,
-    /// The journal is being emptied, because it has copies of deleted records.
-    Erasing,
     /// A write to the page cache waits for the disk, so the journal saves no time.
     JournalSlow,
     /// The journal has met a disk error.
     JournalFailed,
-    /// The log is about to be removed, moved or truncated, for which its segments must be complete.
-    LogLeaving,
+    /// No producer waits for the log. It catches up with its leader, or it is about to be removed,
+    /// moved or truncated, for which its segments must be complete.
+    NotAwaited,
     /// The log has failed, and acknowledges nothing more.
     LogFailed,
     /// A power loss could still take the segment's file, and the replay creates no file.
@@ -60,6 +64,8 @@ pub struct Conditions {
     pub has_stranded_logs: bool,
     /// The bytes by which the disk can fill up before segments are no longer preallocated.
     pub spare_disk_bytes: u64,
+    /// How fast the disk has lately stored this shard's records, while some were due.
+    pub stored_bytes_per_second: u64,
     /// How many shards have their journals on the disk.
     pub shards: u64,
     /// Whether memory was needed since the last turn, and no cache had any to give.
@@ -87,10 +93,17 @@ impl HeldMemory {
 }
 
 impl Conditions {
+    /// The most bytes that should depend on the cached journal.
+    #[inline]
+    pub(super) fn backlog_bytes_max(&self) -> u64 {
+        let by_space = self.spare_disk_bytes / (BACKLOG_SPACE_SHARE * self.shards);
+        by_space.min(self.stored_bytes_per_second * BACKLOG_SECONDS_MAX)
+    }
+
     /// Why a journal of `journal_bytes` has to be emptied, if it has to.
     #[inline]
     pub(super) fn reason_to_drain(&self, journal_bytes: u64) -> Option<Bypass> {
-        // The files of all journals may still have to grow to their full size.
+        // The files of all journals may still have to grow to their usual size.
         let growth_bytes = Kind::ALL.len() as u64 * journal_bytes * self.shards;
         if self.has_stranded_logs {
             Some(Bypass::StrandedLog)

@@ -5,15 +5,18 @@ use ringlog_wire::{TopicPartition, Uuid};
 
 use super::*;
 use crate::sim::{SimDisk, SimMemory};
-use crate::{DiskDone, DiskError, DiskErrorKind, Durability, RecoveryHint};
+use crate::{DiskDone, DiskError, DiskErrorKind, Durability, LogConfig, RecoveryHint};
 
 const SIZE: u64 = 1 << 20;
+const SIZES: Sizes = Sizes { usual: SIZE, burst: SIZE };
+const SECOND: Duration = Duration::from_secs(1);
 const HALF_HELD: HeldMemory = HeldMemory { held_bytes: 50, budget_bytes: 100 };
 /// The worst conditions in which a journal still takes records.
 const TOLERABLE: Conditions = Conditions {
     is_stopping: false,
     has_stranded_logs: false,
     spare_disk_bytes: 6 * SIZE + 1,
+    stored_bytes_per_second: SIZE,
     shards: 3,
     is_short_of_memory: false,
     shard_memory: HALF_HELD,
@@ -45,6 +48,10 @@ impl LogTable for Vec<Hosted> {
         })
     }
 
+    fn count(&self) -> usize {
+        self.len()
+    }
+
     fn keys_in(&self, (): ()) -> impl Iterator<Item = usize> {
         0..self.len()
     }
@@ -63,6 +70,7 @@ struct Bench {
     logs: Vec<Hosted>,
     fences: Fences,
     memory: SimMemory,
+    conditions: Conditions,
     now: Instant,
 }
 
@@ -70,10 +78,11 @@ impl Bench {
     /// An open journal, and `count` logs that have stored one record each.
     fn new(kind: Kind, count: usize) -> Bench {
         let mut bench = Bench {
-            policy: Policy::new((), kind, WriteMode::of(kind, false), SIZE),
+            policy: Policy::new((), kind, WriteMode::of(kind, false), SIZES),
             logs: Vec::new(),
             fences: Fences::default(),
             memory: SimMemory::new(64 << 20),
+            conditions: TOLERABLE,
             #[expect(clippy::disallowed_methods, reason = "only differences from it matter")]
             now: Instant::now(),
         };
@@ -108,7 +117,7 @@ impl Bench {
 
     fn turn(&mut self, later: Duration) {
         self.now += later;
-        self.policy.begin_turn(self.now, &mut self.logs, &TOLERABLE);
+        self.policy.begin_turn(self.now, &mut self.logs, &self.conditions);
     }
 
     fn append(&mut self, key: usize, value_bytes: u64) {
@@ -121,7 +130,7 @@ impl Bench {
 
     fn route(&mut self, key: usize) -> Route {
         let Hosted { log, usage, .. } = &mut self.logs[key];
-        let route = self.policy.route(key, log, usage, false);
+        let route = self.policy.route(key, log, usage, true);
         log.write_behind(route == Route::Journal);
         route
     }
@@ -155,10 +164,9 @@ impl Bench {
         }
     }
 
-    /// Begins a group as soon as that is allowed, and adds the waiting logs.
+    /// Begins a group, and adds the waiting logs.
     fn begin_group(&mut self) {
-        self.now = self.now.max(self.deadline().expect("a log waits"));
-        assert!(self.policy.begin_group(self.now, &self.logs));
+        assert!(self.policy.begin_group(self.now));
         for key in self.policy.waiting.clone() {
             self.policy.add_log(&mut self.logs, &mut self.fences, key, &mut Vec::new());
         }
@@ -192,8 +200,16 @@ impl Bench {
         self.policy.operation_done(self.now, &mut self.logs)
     }
 
-    fn deadline(&self) -> Option<Instant> {
-        self.policy.deadline(self.now, &self.logs)
+    /// Lets a second pass, and returns the jobs on the journal's files, which succeed.
+    fn tick(&mut self) -> Vec<FileJob> {
+        self.policy.tick(self.now + SECOND, &mut self.logs);
+        self.turn(SECOND);
+        let jobs = Vec::from_iter(std::iter::from_fn(|| self.policy.next_file_job(self.now)));
+        for job in &jobs {
+            self.policy.file_job_done(*job, true);
+        }
+        self.policy.rotate(self.now);
+        jobs
     }
 
     fn is_durable(&self, key: usize) -> bool {
@@ -222,7 +238,7 @@ impl Bench {
 #[test]
 fn one_blocking_write_makes_the_records_of_all_logs_durable() {
     let mut bench = Bench::new(Kind::Cached, 2);
-    assert_eq!(bench.deadline(), None);
+    assert!(!bench.policy.is_group_due());
     for key in [1, 0, 1] {
         assert_eq!(bench.produce(key, 10), Route::Journal);
         assert!(!bench.is_durable(key));
@@ -244,18 +260,18 @@ fn a_flush_follows_the_last_write_and_the_next_group_waits_for_it() {
     assert_eq!(bench.produce(1, 10), Route::Journal);
     for step in [Step::Wait, Step::Flush, Step::Ended] {
         assert!(!bench.is_durable(0));
-        assert_eq!(bench.deadline(), None);
+        assert!(!bench.policy.is_group_due());
         assert_eq!(bench.done(), step);
     }
     assert!(bench.is_durable(0));
     assert!(!bench.is_durable(1));
-    assert_eq!(bench.deadline(), Some(bench.now));
+    assert!(bench.policy.is_group_due());
 }
 
 #[test]
 fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flush() {
     let mut bench = Bench::new(Kind::Cached, 1);
-    bench.policy = Policy::new((), Kind::Cached, WriteMode::of(Kind::Cached, true), SIZE);
+    bench.policy = Policy::new((), Kind::Cached, WriteMode::of(Kind::Cached, true), SIZES);
     assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::NoJournal));
     bench.turn(Duration::ZERO);
     bench.journal(0, 200);
@@ -301,7 +317,7 @@ fn leaving_and_failed_logs_bypass_the_journal() {
     let mut bench = Bench::new(Kind::Cached, 1);
     bench.journal(0, 200);
     let Hosted { log, usage, .. } = &mut bench.logs[0];
-    assert_eq!(bench.policy.route(0, log, usage, true), Route::Segment(Bypass::LogLeaving));
+    assert_eq!(bench.policy.route(0, log, usage, false), Route::Segment(Bypass::NotAwaited));
     bench.fail_log(0);
     assert_eq!(bench.route(0), Route::Segment(Bypass::LogFailed));
 }
@@ -335,7 +351,7 @@ fn the_flushed_journal_needs_a_durable_file_and_all_unflushed_bytes() {
 }
 
 #[test]
-fn a_full_journal_begins_its_next_lap_when_the_segment_is_stored() {
+fn a_full_journal_goes_on_when_the_segment_is_stored() {
     let mut bench = Bench::new(Kind::Cached, 1);
     let full = SIZE / 64 * 59;
     bench.journal(0, full - 8);
@@ -343,10 +359,10 @@ fn a_full_journal_begins_its_next_lap_when_the_segment_is_stored() {
     bench.turn(Duration::ZERO);
     assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::JournalFull));
     bench.store(0);
-    bench.turn(Duration::ZERO);
+    bench.tick();
     assert_eq!(bench.policy.used_bytes(), 0);
     let places = bench.journal(0, SIZE / 2);
-    assert_eq!(places[1].at, full + FRAME_BYTES_MAX as u64 - SIZE);
+    assert_eq!(places[1].at, FRAME_BYTES_MAX as u64);
     assert_eq!(places[1].header.needed_from, full);
 }
 
@@ -399,7 +415,7 @@ fn padding_completes_a_new_page_or_grows_the_flushed_file() {
     assert_eq!(bench.journal(0, 200)[0].padding, 4096 - 200);
     assert_eq!(bench.journal(0, 200)[0].padding, 0);
     let mut bench = Bench::new(Kind::Flushed, 1);
-    for written in [1 << 20, 4096] {
+    for written in [64 << 10, 4096] {
         assert_eq!(bench.journal(0, 200)[0].padding, written - 200);
         assert_eq!([bench.done(), bench.done()], [Step::Flush, Step::Ended]);
     }
@@ -433,22 +449,75 @@ fn beyond_a_quarter_the_oldest_logs_store_as_much_as_comes_in() {
 }
 
 #[test]
-fn groups_are_delayed_more_and_more_beyond_five_eighths() {
-    let delay = |used, unstored| {
-        let mut bench = Bench::new(Kind::Cached, 1);
-        bench.journal(0, used - 1000);
-        bench.journal(0, 1000);
-        bench.logs[0].usage.dependent_bytes = unstored;
-        bench.produce(0, 1);
-        let delay = bench.deadline().unwrap() - bench.now;
-        assert_eq!(bench.policy.begin_group(bench.now, &bench.logs), delay.is_zero());
-        delay.as_micros()
+fn beyond_the_backlog_busy_logs_go_on_in_order_as_the_disk_stores_and_quiet_ones_at_once() {
+    let mut bench = Bench::new(Kind::Cached, 3);
+    let turn = |bench: &mut Bench, stored: u64| {
+        bench.logs[0].usage.dependent_bytes = 60_000;
+        bench.logs[1].usage.dependent_bytes = 60_000 - stored;
+        let slow = Conditions { stored_bytes_per_second: 10_000, ..TOLERABLE };
+        bench.policy.begin_turn(bench.now, &mut bench.logs, &slow);
     };
-    assert_eq!(delay(SIZE / 8 * 5, 0), 0);
-    assert_eq!(delay(SIZE / 32 * 25, 0), 4);
-    assert_eq!(delay(SIZE / 8 * 7, 0), 16);
-    assert_eq!(delay(SIZE / 2, SIZE / 16 * 7), 16);
-    assert_eq!(delay(SIZE / 2, SIZE / 2), 250_000);
+    turn(&mut bench, 0);
+    for key in [1, 0, 1] {
+        assert_eq!(bench.produce(key, 1000), Route::Segment(Bypass::JournalFull));
+    }
+    bench.journal(2, 200);
+    for key in [1, 0] {
+        turn(&mut bench, 500);
+        assert_eq!(bench.policy.waiting(), [key]);
+        bench.write(200);
+        assert!(bench.is_durable(key));
+    }
+}
+
+#[test]
+fn producers_keep_half_of_a_disk_that_has_become_slower() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    bench.logs[0].usage.dependent_bytes = SIZE / 2;
+    bench.turn(Duration::ZERO);
+    bench.conditions.stored_bytes_per_second = 1000;
+    for stored in [0, 2000] {
+        bench.logs[0].usage.dependent_bytes -= stored;
+        bench.turn(Duration::ZERO);
+        assert_eq!(bench.policy.room.allowance(&bench.logs), stored / 2);
+    }
+}
+
+#[test]
+fn an_idle_journal_empties_its_file_after_a_frame_has_released_it() {
+    let mut bench = Bench::new(Kind::Cached, 1);
+    bench.journal(0, 200);
+    bench.turn(15 * SECOND);
+    assert_eq!(bench.tick(), [FileJob { index: 1, action: FileAction::Renew }]);
+    assert!(bench.tick().is_empty() && !bench.policy.is_group_due(), "the log needs it");
+    bench.store(0);
+    assert!(bench.tick().is_empty() && bench.tick().is_empty());
+    let stranded = Conditions { has_stranded_logs: true, ..TOLERABLE };
+    bench.policy.begin_turn(bench.now, &mut bench.logs, &stranded);
+    assert!(!bench.policy.is_group_due());
+    bench.tick();
+    assert_eq!(bench.write(40)[0].header.needed_from, 200);
+    assert_eq!(bench.tick(), [FileJob { index: 0, action: FileAction::Empty }]);
+    assert!((0..100).all(|_| bench.tick().is_empty() && !bench.policy.is_group_due()));
+}
+
+#[test]
+fn many_slow_logs_are_written_before_the_write_back_only_if_that_saves_bytes() {
+    for (bytes, seconds) in [(10_000, 20), (200, 75)] {
+        let mut bench = Bench::new(Kind::Cached, 200);
+        let sizes = Sizes { usual: 8 * SIZE, burst: 8 * SIZE };
+        bench.policy = Policy::new((), Kind::Cached, WriteMode::Blocking, sizes);
+        bench.conditions.spare_disk_bytes = u64::MAX;
+        bench.turn(Duration::ZERO);
+        for key in 0..200 {
+            bench.journal(key, bytes);
+        }
+        let first = (1..100).find(|_| {
+            bench.tick();
+            !bench.writers().is_empty()
+        });
+        assert_eq!(first, Some(seconds));
+    }
 }
 
 #[test]
@@ -458,7 +527,7 @@ fn a_tick_has_the_oldest_logs_written_unless_too_many_wait() {
         for key in 0..count {
             bench.journal(key, 200);
         }
-        bench.policy.tick(&mut bench.logs);
+        bench.tick();
         assert_eq!(bench.writers(), Vec::from_iter(0..written));
     }
 }
@@ -487,7 +556,7 @@ fn a_failed_log_with_too_many_records_holds_the_journal_until_it_leaves() {
     bench.write(SIZE / 16 * 15);
     bench.fail_log(0);
     bench.turn(Duration::ZERO);
-    assert_eq!(bench.deadline(), None);
+    assert!(!bench.policy.is_group_due());
     bench.logs.clear();
     bench.turn(Duration::ZERO);
     assert_eq!(bench.policy.used_bytes(), 0);

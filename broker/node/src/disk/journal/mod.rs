@@ -12,7 +12,7 @@ use std::time::Instant;
 use ringlog_ids::DirIndex;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::fs::File;
-use ringlog_storage::journal::{Bypass, Conditions, HeldMemory, Kind, Name, Route};
+use ringlog_storage::journal::{Bypass, Conditions, FileJob, HeldMemory, Kind, Name, Route};
 
 use self::writing::Journal;
 use crate::context::Context;
@@ -55,6 +55,7 @@ impl Journals {
                 is_stopping: cx.world.stopping,
                 has_stranded_logs: !cx.disk.dirs[dir].fences.stranded.is_empty(),
                 spare_disk_bytes: available.saturating_sub(PREALLOCATION_KEEP_BYTES),
+                stored_bytes_per_second: cx.disk.dirs[dir].scheduler.stored_bytes_per_second(),
                 shards: cx.shared.config.shards as u64,
                 is_short_of_memory,
                 shard_memory,
@@ -65,8 +66,8 @@ impl Journals {
             };
             for journal in journals.iter_mut().flatten() {
                 journal.policy.begin_turn(cx.core.now(), cx.logs, &conditions);
-                if journal.policy.begin_erasure(cx.logs, &conditions) {
-                    journal.erase(cx);
+                if !cx.world.stopping {
+                    journal.rotate(cx);
                 }
             }
         }
@@ -80,12 +81,12 @@ impl Journals {
     /// Tells a log whether its new records go into a journal, or straight into their segment.
     pub fn offer(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        let is_leaving = hosted.is_leaving();
+        let is_awaited = !hosted.is_leaving() && !hosted.is_far_behind();
         let log = &mut hosted.partition.log;
         let kind = log.journal_kind() as usize;
         let route = match &mut self.0[hosted.dir][kind] {
             Some(journal) => {
-                journal.policy.route(log_key, log, &mut hosted.journals[kind], is_leaving)
+                journal.policy.route(log_key, log, &mut hosted.journals[kind], is_awaited)
             }
             None => Route::Segment(Bypass::NoJournal),
         };
@@ -113,25 +114,28 @@ impl Journals {
         journal.disk_done(cx, result);
     }
 
-    /// An attempt to empty the file of a journal has ended.
-    pub fn erased(&mut self, cx: &Context<'_>, dir: DirIndex, kind: Kind, result: io::Result<()>) {
-        let journal = self.0[dir][kind as usize].as_mut().expect("it began the erasure");
-        journal.policy.erased(result.is_ok());
-        if let Err(error) = result {
-            let what = "deleted records cannot be erased from a journal: check the disk";
-            tracing::error!(dir = cx.shared.dirs.open[dir].path, %error, "{what}");
-        }
+    /// A job on a file of a journal has ended.
+    pub fn file_job_done(
+        &mut self,
+        cx: &Context<'_>,
+        dir: DirIndex,
+        kind: Kind,
+        job: FileJob,
+        result: io::Result<Option<File>>,
+    ) {
+        let journal = self.0[dir][kind as usize].as_mut().expect("it began the job");
+        journal.file_job_done(cx, job, result);
     }
 
     /// When [`Journals::write`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
-        self.all().filter_map(|journal| journal.policy.deadline(cx.core.now(), cx.logs)).min()
+        self.all().any(|journal| journal.policy.is_group_due()).then(|| cx.core.now())
     }
 
     /// Once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         for journal in self.all_mut() {
-            journal.policy.tick(cx.logs);
+            journal.policy.tick(cx.core.now(), cx.logs);
         }
     }
 

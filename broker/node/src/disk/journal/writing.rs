@@ -2,6 +2,7 @@
 
 use std::io;
 
+use ringlog_dirs::journal_files;
 use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_dirs::scheduler::Class;
 use ringlog_ids::DirIndex;
@@ -11,8 +12,8 @@ use ringlog_shard::Queue;
 use ringlog_shard::fs::File;
 use ringlog_storage::Extent;
 use ringlog_storage::journal::{
-    ENTRY_HEADER_BYTES, Entry, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameBuilder, Name, Placement,
-    Policy, Step, WriteMode,
+    ENTRY_HEADER_BYTES, Entry, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FileAction, FileJob,
+    FrameBuilder, Name, Placement, Policy, Step, WriteMode,
 };
 
 use crate::context::Context;
@@ -27,7 +28,10 @@ pub struct Journal {
     /// The log directory.
     dir: DirIndex,
     name: Name,
+    /// The active file.
     file: File,
+    /// The next file once it is open, and until then the previous one.
+    other_file: Option<File>,
     frame: FrameBuilder,
     /// A buffer for one log's extents; only its capacity is kept.
     extents: Vec<Extent>,
@@ -36,14 +40,15 @@ pub struct Journal {
 impl Journal {
     pub fn new(dirs: &LogDirs, dir: DirIndex, name: Name, file: File) -> Journal {
         let mode = WriteMode::of(name.kind, dirs.are_several());
-        let policy = Policy::new(dir, name.kind, mode, dirs.open[dir].journal_bytes);
-        Journal { policy, dir, name, file, frame: FrameBuilder::default(), extents: Vec::new() }
+        let policy = Policy::new(dir, name.kind, mode, dirs.open[dir].journal_sizes);
+        let frame = FrameBuilder::default();
+        Journal { policy, dir, name, file, other_file: None, frame, extents: Vec::new() }
     }
 
-    /// Writes the next group, if there is one and its time has come. Returns whether it did.
+    /// Writes the next group, if one is due. Returns whether it did.
     pub fn write(&mut self, cx: &mut Context<'_>) -> bool {
         let now = cx.core.now();
-        if !self.policy.begin_group(now, cx.logs) {
+        if !self.policy.begin_group(now) {
             return false;
         }
         let mut extents = std::mem::take(&mut self.extents);
@@ -83,7 +88,7 @@ impl Journal {
     }
 
     fn end_frame(&mut self, cx: &mut Context<'_>) {
-        if self.frame.size() > FRAME_HEADER_BYTES {
+        if self.frame.size() > FRAME_HEADER_BYTES || self.policy.wants_frame() {
             self.write_frame(cx);
             self.frame.clear();
         }
@@ -137,23 +142,51 @@ impl Journal {
         }
     }
 
-    /// Has a helper thread empty the file durably.
-    pub fn erase(&self, cx: &mut Context<'_>) {
-        let file = self.file.clone();
-        let dir = self.dir;
-        let kind = self.name.kind;
-        cx.spawn(dir, Queue::Unordered, move || {
-            Completion::JournalErased(dir, kind, file.set_size(0).and_then(|()| file.sync_data()))
-        });
+    /// Changes to the next file if that is due, and has helper threads open and empty the others.
+    pub fn rotate(&mut self, cx: &mut Context<'_>) {
+        if self.policy.rotate(cx.core.now()) {
+            std::mem::swap(&mut self.file, self.other_file.as_mut().expect("a job has opened it"));
+        }
+        while let Some(job) = self.policy.next_file_job(cx.core.now()) {
+            let Journal { dir, name, .. } = *self;
+            let data = cx.shared.dirs.open[dir].data.clone();
+            let is_buffered = !self.file.is_direct();
+            // Closing a file can wait for the file system too.
+            let previous = self.other_file.take_if(|_| job.action != FileAction::Empty);
+            cx.spawn(dir, Queue::Urgent, move || {
+                drop(previous);
+                let result = journal_files::run(&data, name, job, is_buffered);
+                Completion::JournalFile(dir, name.kind, job, result)
+            });
+        }
+    }
+
+    /// A job has ended, with the file that it has opened.
+    pub fn file_job_done(
+        &mut self,
+        cx: &Context<'_>,
+        job: FileJob,
+        result: io::Result<Option<File>>,
+    ) {
+        let is_first = !self.policy.has_failed();
+        self.policy.file_job_done(job, result.is_ok());
+        match result {
+            Ok(Some(file)) => self.other_file = Some(file),
+            Err(error) if is_first => self.report(cx, &error),
+            Ok(None) | Err(_) => {}
+        }
     }
 
     fn failed(&mut self, cx: &Context<'_>, error: &io::Error) {
-        let is_first = self.policy.operation_failed();
-        if is_first {
-            let what = "a journal cannot be written, so producers are slower: check the disk";
-            let dir = &cx.shared.dirs.open[self.dir].path;
-            let Name { shard, kind, .. } = self.name;
-            tracing::error!(dir, shard, kind = kind.name(), %error, "{what}");
+        if self.policy.operation_failed() {
+            self.report(cx, error);
         }
+    }
+
+    fn report(&self, cx: &Context<'_>, error: &io::Error) {
+        let what = "a journal cannot be written, so producers are slower: check the disk";
+        let dir = &cx.shared.dirs.open[self.dir].path;
+        let Name { shard, kind, .. } = self.name;
+        tracing::error!(dir, shard, kind = kind.name(), %error, "{what}");
     }
 }
