@@ -12,7 +12,7 @@
 mod meter;
 mod volume;
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 use ringlog_ids::DirIndex;
 
 use self::meter::WriteMeter;
-use self::volume::Claim;
 pub use self::volume::VolumeLoad;
+use self::volume::{Claim, PORTION_BYTES_MAX};
 
 /// The most commits that previously idle logs may have in flight. This is half of a SATA queue,
 /// which leaves room for busy logs and reads. Other logs accumulate records meanwhile, so their
@@ -32,6 +32,8 @@ const COMMITS_MAX: usize = 16;
 const REQUEST_BYTES_MIN: u64 = 32 << 10;
 /// A shard that waits for the volume looks this many times within the volume's latency goal.
 const POLLS_PER_GOAL: u32 = 4;
+/// At least 1/4 of the time until a shard sees a completion counts as the volume's latency.
+const LATE_LOOK_SHARE: u32 = 4;
 /// If the volume's queue stands still for this many goals, each shard starts one request anyway.
 /// The cause may be a single file, or another shard that is stuck.
 const STANDSTILL_GOALS: u32 = 8;
@@ -132,11 +134,14 @@ struct Account {
 /// One shard's queue for one log directory. It is bounded by the logs and the clients' requests.
 pub struct Scheduler<T> {
     dir: DirIndex,
-    /// By class: requests with their arrival times, oldest first.
-    waiting: [VecDeque<(Instant, T)>; CLASSES.len()],
+    /// For each class: the requests by the start of their wait, and by their number.
+    waiting: [BTreeMap<(Instant, u64), T>; CLASSES.len()],
+    pushed: u64,
     accounts: [Account; CLASSES.len()],
     written_at: Option<Instant>,
     volume: Arc<VolumeLoad>,
+    /// When the last two turns began, the newer one first.
+    turns: [Option<Instant>; 2],
     pending: Option<PendingClaim>,
     /// The bytes of an admitted claim that no request has used yet.
     granted_bytes: u64,
@@ -163,8 +168,10 @@ impl<T> Scheduler<T> {
             dir,
             waiting: Default::default(),
             accounts: Default::default(),
+            pushed: 0,
             written_at: None,
             volume,
+            turns: [None; 2],
             pending: None,
             granted_bytes: 0,
             has_probed: false,
@@ -179,24 +186,29 @@ impl<T> Scheduler<T> {
         let is_first = is_empty(class) && (class != Class::Read || is_empty(Class::Load));
         is_first
             && self.ready_at(now, class, now).is_some_and(|at| at <= now)
-            && (!class.is_bulk() || self.acquire(now))
+            && (!class.is_bulk() || self.acquire(now, true))
     }
 
-    /// Queues a request.
-    pub fn push(&mut self, now: Instant, class: Class, request: T) {
-        self.waiting[class as usize].push_back((now, request));
+    /// Queues a request that has waited `since` then.
+    pub fn push(&mut self, since: Instant, class: Class, request: T) {
+        self.pushed += 1;
+        self.waiting[class as usize].insert((since, self.pushed), request);
     }
 
     /// Takes the request that is to start now, if there is one. Call it in each turn until there is
     /// none, so that the volume gets back what the shard has claimed and not used.
     pub fn pop(&mut self, now: Instant) -> Option<T> {
+        if self.turns[0] != Some(now) {
+            self.turns = [Some(now), self.turns[0]];
+        }
         let ready = CLASSES.map(|it| self.next_at(now, it).filter(|at| *at <= now).map(|_| it));
         let ready = ready.into_iter().flatten();
         let wants_volume = ready.clone().any(Class::is_bulk);
-        let has_volume = wants_volume && self.acquire(now);
+        let may_read = ready.clone().any(|class| matches!(class, Class::Load | Class::Read));
+        let has_volume = wants_volume && self.acquire(now, may_read);
         let ready = ready.filter(|class| has_volume || !class.is_bulk());
         if let Some(class) = ready.min_by_key(|class| self.accounts[*class as usize].charge) {
-            return self.waiting[class as usize].pop_front().map(|(_, request)| request);
+            return self.waiting[class as usize].pop_first().map(|(_, request)| request);
         }
         if !wants_volume && self.has_claim() {
             let pending = self.pending.take().map_or(0, |it| it.claim.bytes);
@@ -215,15 +227,21 @@ impl<T> Scheduler<T> {
         self.pending.is_some() || self.granted_bytes > 0
     }
 
-    /// Joins the volume's queue, and returns whether it is this shard's turn.
-    fn acquire(&mut self, now: Instant) -> bool {
+    /// Joins the volume's queue, and returns whether it is this shard's turn. Unlike a write, a read
+    /// is not cut to the size of a portion.
+    fn acquire(&mut self, now: Instant, may_read: bool) -> bool {
         if self.granted_bytes > 0 {
             return true;
         }
         let volume = &self.volume;
         let released = volume.released();
+        let age = self.waiting[Class::Behind as usize].keys().next().map(|(since, _)| now - *since);
         let pending = self.pending.get_or_insert_with(|| PendingClaim {
-            claim: volume.claim(volume.portion_bytes()),
+            claim: if may_read {
+                volume.claim(PORTION_BYTES_MAX)
+            } else {
+                volume.claim_portions(age)
+            },
             released,
             moved_at: now,
         });
@@ -242,7 +260,9 @@ impl<T> Scheduler<T> {
     /// When to call [`Scheduler::pop`] again even if nothing completes.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let classes = CLASSES.into_iter().filter(|it| !it.is_bulk() || self.pending.is_none());
-        let poll = self.has_claim().then(|| self.next_poll(now));
+        let is_in_flight = |it: Class| it.is_bulk() && self.accounts[it as usize].in_flight > 0;
+        let poll = (self.has_claim() || CLASSES.into_iter().any(is_in_flight))
+            .then(|| self.next_poll(now));
         classes.filter_map(|class| self.next_at(now, class)).chain(poll).min()
     }
 
@@ -268,7 +288,7 @@ impl<T> Scheduler<T> {
     }
 
     fn next_at(&self, now: Instant, class: Class) -> Option<Instant> {
-        let (since, _) = self.waiting[class as usize].front()?;
+        let (since, _) = self.waiting[class as usize].keys().next()?;
         self.ready_at(now, class, *since)
     }
 
@@ -315,7 +335,7 @@ impl<T> Scheduler<T> {
     pub fn begin(&mut self, now: Instant, class: Class, units: usize) -> Ticket {
         self.accounts[class as usize].in_flight += units;
         self.accounts[class as usize].begun_at = Some(now);
-        let was_unqueued = class.is_bulk() && self.volume.is_unqueued(self.granted_bytes);
+        let was_unqueued = class.is_bulk() && self.volume.is_unqueued();
         let mut claimed_bytes = 0;
         if class.is_bulk() {
             claimed_bytes = REQUEST_BYTES_MIN.max(units as u64);
@@ -333,7 +353,11 @@ impl<T> Scheduler<T> {
         let took = now - ticket.begun_at;
         let volume = &self.volume;
         if class.is_bulk() {
-            volume.adapt(ticket.claimed_bytes, took, ticket.was_unqueued);
+            let last_look = self.turns.into_iter().flatten().find(|at| *at < now);
+            let unfinished = last_look.map_or(Duration::ZERO, |at| at - ticket.begun_at);
+            // A very late look may mean that the shard itself has slept behind the disk's queue.
+            let latency = unfinished.max(took / LATE_LOOK_SHARE);
+            volume.adapt(now, ticket.claimed_bytes, latency, ticket.was_unqueued);
             volume.release(ticket.claimed_bytes);
             self.has_probed = false;
         }

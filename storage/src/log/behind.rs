@@ -83,6 +83,12 @@ impl<M: Memory> Log<M> {
             && self.first_awaiting_flush().is_none()
     }
 
+    /// About when the next bytes to be written were appended, in milliseconds since 1970.
+    pub fn next_write_appended_ms(&self) -> Option<i64> {
+        let unsubmitted = self.open_segments().filter(|(it, writer)| writer.submitted < it.size);
+        unsubmitted.last().map(|(it, writer)| it.tail.chunk_taken_ms(writer.submitted))
+    }
+
     /// Whether records cannot be journaled until their segment's file is created.
     pub fn awaits_file(&self) -> bool {
         self.open_segments().any(|(segment, writer)| segment.size > 0 && !writer.is_created)

@@ -1,6 +1,8 @@
 //! The scheduler's rules, on a clock that the tests move.
 #![allow(clippy::disallowed_methods, reason = "any moment will do")]
 
+use std::collections::VecDeque;
+
 use super::Class::{Background, Behind, CatchUp, Commit, Load, Read};
 use super::*;
 
@@ -206,7 +208,7 @@ fn share_volume(classes: &[Class], mib_per_second: u32, latency: Duration) -> Se
             while let Some(class) = queue.pop(now) {
                 free_at = free_at.max(now) + 250 * MS / mib_per_second;
                 device.push_back((free_at + latency, shard, queue.begin(now, class, MIB / 4)));
-                queue.push(now, class, class);
+                queue.push(start, class, class);
             }
             if millis % 1000 == 0 {
                 queue.tick();

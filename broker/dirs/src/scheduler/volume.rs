@@ -7,21 +7,24 @@
 //!
 //! The window follows the latency. It grows while requests are faster than a goal, and shrinks
 //! while they are slower. The goal is a multiple of the latency without a queue, so a distant
-//! device keeps its bandwidth, and so does a busy shard that sees its completions late.
+//! device keeps its bandwidth. A busy shard sees its completions late, so only the time counts in
+//! which it has seen a request unfinished.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
-/// The smallest window and the smallest claim. Smaller writes would waste operations.
+/// The smallest window and the smallest portion. Smaller writes would waste operations.
 const PORTION_BYTES_MIN: u64 = 256 << 10;
-/// The largest claim, which is the largest request.
-const PORTION_BYTES_MAX: u64 = 1 << 20;
-/// The goal is this many times the median latency without a queue.
+/// The largest portion, which is the largest request.
+pub(super) const PORTION_BYTES_MAX: u64 = 1 << 20;
+/// The goal is this many times the latency without a queue.
 const GOAL_FACTOR: u32 = 3;
 /// The lowest goal. A waiting shard polls, and the device must not run dry meanwhile.
 const GOAL_MIN: Duration = Duration::from_millis(8);
+/// A higher goal is measured again after this time, for which the device's queue has to run empty.
+const GOAL_AGE_MAX: Duration = Duration::from_secs(10);
 /// While producers' records wait, other requests move 1/8 as many bytes as those.
 const YIELDING_SHARE: i64 = 8;
 /// The estimate of a commit's latency falls by 1/1000 of the elapsed time.
@@ -41,6 +44,10 @@ pub struct VolumeLoad {
     released: AtomicU64,
     window: AtomicU64,
     goal_micros: AtomicU64,
+    /// When the goal is too old, in microseconds since `epoch`.
+    goal_expires_at: AtomicU64,
+    /// A moving average of the age of the records for which shards claim the volume.
+    usual_age_micros: AtomicU64,
     /// How many shards wait with producers' records.
     pub(super) waiting_writers: AtomicUsize,
     /// How many shards have done so for most of the last seconds.
@@ -59,6 +66,8 @@ impl Default for VolumeLoad {
             released: 0.into(),
             window: PORTION_BYTES_MAX.into(),
             goal_micros: (GOAL_MIN.as_micros() as u64).into(),
+            goal_expires_at: 0.into(),
+            usual_age_micros: 0.into(),
             waiting_writers: 0.into(),
             saturated_shards: 0.into(),
             yielding_credit: 0.into(),
@@ -92,6 +101,17 @@ impl VolumeLoad {
         Claim { position: self.claimed.fetch_add(bytes, Relaxed), bytes }
     }
 
+    /// Claims a portion, or two for records of more than the usual `age`. So a busier shard gets
+    /// more of the volume, and its journal does not fill up long before the others.
+    pub(super) fn claim_portions(&self, age: Option<Duration>) -> Claim {
+        let is_older = age.is_some_and(|age| {
+            let (age, usual) = (age.as_micros() as u64, self.usual_age_micros.load(Relaxed));
+            self.usual_age_micros.store((15 * usual + age) / 16, Relaxed);
+            age > usual
+        });
+        self.claim(self.portion_bytes() * if is_older { 2 } else { 1 })
+    }
+
     pub(super) fn admits(&self, claim: Claim) -> bool {
         claim.position < self.released() + self.window_bytes()
     }
@@ -109,25 +129,30 @@ impl VolumeLoad {
         self.claimed.load(Relaxed).saturating_sub(self.released())
     }
 
-    /// Whether a request of a shard with `own` claimed bytes meets next to no queue in the device.
-    pub(super) fn is_unqueued(&self, own: u64) -> bool {
-        self.outstanding() <= own || self.window_bytes() < 2 * PORTION_BYTES_MIN
+    /// Whether a request meets next to no queue in the device, because the window is so small.
+    pub(super) fn is_unqueued(&self) -> bool {
+        self.window_bytes() < 2 * PORTION_BYTES_MIN
     }
 
     /// Adapts the window to a request of `bytes`, before those are released. Shards can overwrite
     /// each other's updates, which only loses a sample.
-    pub(super) fn adapt(&self, bytes: u64, took: Duration, was_unqueued: bool) {
+    pub(super) fn adapt(&self, now: Instant, bytes: u64, took: Duration, was_unqueued: bool) {
         let goal = self.goal();
         if was_unqueued {
-            // Equal steps in both directions find the median, whatever a single stall takes.
-            let next = if took * GOAL_FACTOR > goal { goal * 9 / 8 } else { goal * 8 / 9 };
-            self.goal_micros.store(next.max(GOAL_MIN).as_micros() as u64, Relaxed);
+            // The steps are bounded, so that a single stall does not count for much.
+            let next = (took * GOAL_FACTOR).clamp(goal / 2, goal * 5 / 4).max(GOAL_MIN);
+            self.goal_micros.store(next.as_micros() as u64, Relaxed);
+            self.goal_expires_at.store(self.micros(now, GOAL_AGE_MAX), Relaxed);
+        } else if goal > 2 * GOAL_MIN
+            && self.goal_expires_at.load(Relaxed) < self.micros(now, Duration::ZERO)
+        {
+            return self.window.store(PORTION_BYTES_MIN, Relaxed);
         }
         let window = self.window_bytes();
         let step = (bytes as f64 * took.abs_diff(goal).div_duration_f64(took.max(goal))) as u64 / 2;
         if took > goal {
             self.window.store(window.saturating_sub(step).max(PORTION_BYTES_MIN), Relaxed);
-        } else if 2 * self.outstanding() > window {
+        } else if self.outstanding() >= window {
             self.window.store(window + step, Relaxed);
         }
     }

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ringlog_config::Io;
 use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
@@ -20,7 +21,7 @@ use ringlog_partition::slab::{DiskWorkKey, LogKey};
 use ringlog_shard::Queue;
 use ringlog_shard::fs::{DataDir, OpenMode};
 use ringlog_storage::journal::Kind;
-use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
+use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, FlushPolicy};
 
 use crate::context::Context;
 use crate::context::disk::{DiskWork, LogOp, Queued};
@@ -34,6 +35,8 @@ use crate::message::Completion;
 /// The most attempts per turn to take a write handle from a log. It bounds the turn's length when
 /// no log is idle.
 const EVICTIONS_PER_TURN: usize = 64;
+/// Records count as at most this old, which is more than a backlog usually lasts.
+const AGE_MS_MAX: i64 = 20_000;
 
 /// The write path of one shard.
 #[derive(Default)]
@@ -67,10 +70,16 @@ impl DiskWriter {
             return;
         }
         if !std::mem::replace(&mut hosted.waits_to_write[class as usize], true) {
-            let scheduler = &mut cx.disk.dirs[hosted.dir].scheduler;
-            scheduler.push(cx.core.now(), class, Queued::Commit(log_key, class));
+            let age = if class == Class::Behind {
+                age_of(hosted, cx.core.wall_ms())
+            } else {
+                Duration::ZERO
+            };
+            let since = cx.core.now().checked_sub(age).unwrap_or(cx.core.now());
+            cx.disk.dirs[hosted.dir].scheduler.push(since, class, Queued::Commit(log_key, class));
         }
-        if log.awaits_file() {
+        if class != Class::Commit {
+            // The wait can take seconds, so only the writes wait.
             self.submit(cx, log_key, None, 0);
         }
     }
@@ -139,7 +148,8 @@ impl DiskWriter {
                 _ => {}
             }
         }
-        let begun = cx.counters.disk_begun(kind_of(&op.kind), cx.core.read_clock());
+        let now = cx.core.read_clock();
+        let begun = cx.counters.disk_begun(kind_of(&op.kind), now);
         // Only writes count in the scheduler. Its `begin` explains the units.
         let charge = match (&op.kind, queue) {
             (DiskKind::Write { data, .. }, Some(class @ (Class::Behind | Class::CatchUp))) => {
@@ -153,8 +163,7 @@ impl DiskWriter {
         if begun.kind == DiskKindOf::Flush {
             state.device_cache.note_flush();
         }
-        let ticket =
-            charge.map(|(class, units)| state.scheduler.begin(cx.core.now(), class, units));
+        let ticket = charge.map(|(class, units)| state.scheduler.begin(now, class, units));
         let work = DiskWork::Log(LogOp { log_key, id: op.id, file: op.file, begun, ticket });
         let token = cx.disk.in_flight.insert(work).to_u64();
         self.start_op(cx, log_key, op, token);
@@ -389,6 +398,17 @@ fn write_class(hosted: &Hosted) -> Class {
     } else {
         Class::Commit
     }
+}
+
+/// For how long a log's next write counts as having waited. The oldest records go first, because
+/// that frees the journal. Logs that leave or have promised flushes go ahead of any backlog.
+fn age_of(hosted: &Hosted, wall_ms: i64) -> Duration {
+    let log = &hosted.partition.log;
+    let is_urgent = hosted.is_leaving() || log.config().flush != FlushPolicy::default();
+    let appended_ms = log.next_write_appended_ms().filter(|_| !is_urgent);
+    Duration::from_millis(
+        appended_ms.map_or(AGE_MS_MAX, |at| (wall_ms - at).clamp(0, AGE_MS_MAX)) as u64
+    )
 }
 
 /// Counts a write behind a journal. Flushes the log if too many such bytes may be in the device's

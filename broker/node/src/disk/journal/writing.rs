@@ -154,7 +154,9 @@ impl Journal {
             // Closing a file can wait for the file system too.
             let previous = self.other_file.take_if(|_| job.action != FileAction::Empty);
             cx.spawn(dir, Queue::Urgent, move || {
-                drop(previous);
+                if let Some(previous) = previous {
+                    journal_files::keep_dirty_share(&data, name, &previous);
+                }
                 let result = journal_files::run(&data, name, job, is_buffered);
                 Completion::JournalFile(dir, name.kind, job, result)
             });
