@@ -32,8 +32,8 @@ const COMMITS_MAX: usize = 16;
 const REQUEST_BYTES_MIN: u64 = 32 << 10;
 /// A shard that waits for the volume looks this many times within the volume's latency goal.
 const POLLS_PER_GOAL: u32 = 4;
-/// At least 1/4 of the time until a shard sees a completion counts as the volume's latency.
-const LATE_LOOK_SHARE: u32 = 4;
+/// At least 1/8 of the time until a shard sees a completion counts as the volume's latency.
+const LATE_LOOK_SHARE: u32 = 8;
 /// If the volume's queue stands still for this many goals, each shard starts one request anyway.
 /// The cause may be a single file, or another shard that is stuck.
 const STANDSTILL_GOALS: u32 = 8;

@@ -17,6 +17,7 @@
 //! ringlog.journal-do-not-move/
 //!     <shard>.<salt>.<number>.cached      frames; the files of a journal take turns
 //!     <shard>.<salt>.<number>.flushed
+//!     <shard>.<salt>.<word>.cached        scratch files without frames
 //!     <topic id>.<partition>.<era>.fence  empty
 //! ```
 //!

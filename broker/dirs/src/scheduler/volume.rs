@@ -20,7 +20,10 @@ const PORTION_BYTES_MIN: u64 = 256 << 10;
 /// The largest portion, which is the largest request.
 pub(super) const PORTION_BYTES_MAX: u64 = 1 << 20;
 /// The goal is this many times the latency without a queue.
-const GOAL_FACTOR: u32 = 3;
+const GOAL_FACTOR: u32 = 2;
+/// The goal rises by 1/128 of each slow request's time. So it takes seconds to reach that of a
+/// distant device, and a passing load of others hardly moves it.
+const GOAL_RISE_SHARE: u32 = 128;
 /// The lowest goal. A waiting shard polls, and the device must not run dry meanwhile.
 const GOAL_MIN: Duration = Duration::from_millis(8);
 /// A higher goal is measured again after this time, for which the device's queue has to run empty.
@@ -139,8 +142,8 @@ impl VolumeLoad {
     pub(super) fn adapt(&self, now: Instant, bytes: u64, took: Duration, was_unqueued: bool) {
         let goal = self.goal();
         if was_unqueued {
-            // The steps are bounded, so that a single stall does not count for much.
-            let next = (took * GOAL_FACTOR).clamp(goal / 2, goal * 5 / 4).max(GOAL_MIN);
+            let highest = goal + took.min(8 * goal) / GOAL_RISE_SHARE;
+            let next = (took * GOAL_FACTOR).clamp(goal * 7 / 8, highest).max(GOAL_MIN);
             self.goal_micros.store(next.as_micros() as u64, Relaxed);
             self.goal_expires_at.store(self.micros(now, GOAL_AGE_MAX), Relaxed);
         } else if goal > 2 * GOAL_MIN
