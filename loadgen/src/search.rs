@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use self::attempt::{Attempt, Miss};
 use crate::error::Error;
 use crate::interrupt;
+use crate::measure::collector::WINDOWS_PER_RUN;
 use crate::measure::summary::BUSY_MACHINE;
 use crate::options::{Acks, Options};
 use crate::report::{Report, grouped};
@@ -32,9 +33,6 @@ const LEVELS_PER_DECADE: f64 = 40.0;
 const LEVEL_MIN: i32 = 80;
 /// The longest stride halves or doubles the rate.
 const STRIDE_MAX: i32 = 12;
-/// A run of a search has this many windows of `--duration`. One window of 40 s would end just after
-/// Linux has begun to write its page cache back, and before most of a broker's periodic work.
-pub const WINDOWS_PER_RUN: f64 = 3.0;
 /// By default, a search may take as long as this many whole runs.
 const TIME_LIMIT_RUNS: f64 = 12.0;
 

@@ -227,8 +227,8 @@ impl<T> Scheduler<T> {
         self.pending.is_some() || self.granted_bytes > 0
     }
 
-    /// Joins the volume's queue, and returns whether it is this shard's turn. Unlike a write, a read
-    /// is not cut to the size of a portion.
+    /// Joins the volume's queue, and returns whether it is this shard's turn. Unlike a write, a
+    /// read is not cut to the size of a portion.
     fn acquire(&mut self, now: Instant, may_read: bool) -> bool {
         if self.granted_bytes > 0 {
             return true;

@@ -12,8 +12,10 @@ use super::hdr_log::HdrLog;
 use super::live::Live;
 use super::meter::{Meter, Second, nanos};
 use crate::options::Options;
-use crate::search::WINDOWS_PER_RUN;
 
+/// A run of a search has this many windows of `--duration`. One window of 40 s would end just after
+/// Linux has begun to write its page cache back, and before most of a broker's periodic work.
+pub const WINDOWS_PER_RUN: f64 = 3.0;
 /// A run that misses its goal still measures for this part of its time, to show by how much.
 const SHORTEST_RUN: f64 = 0.1;
 

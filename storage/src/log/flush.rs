@@ -22,6 +22,12 @@ impl<M: Memory> Log<M> {
         }
     }
 
+    /// Whether the log has a flush policy, and a flush waits for writes that are not submitted.
+    pub fn has_promised_flush(&self) -> bool {
+        self.config.flush != crate::FlushPolicy::default()
+            && self.open_segments().any(|(_, it)| it.due.flush > it.submitted)
+    }
+
     /// Whether a flush of a log with `flush.ms` waits for a backlog of writes. If a journal took
     /// further records, a power loss could cost far more than that time.
     pub(crate) fn is_timed_flush_late(&self) -> bool {

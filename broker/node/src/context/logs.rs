@@ -83,6 +83,8 @@ pub struct Hosted {
     pub read_at: Option<Instant>,
     /// Whether the log is queued in the disk scheduler, for each of the three classes of writes.
     pub waits_to_write: [bool; 3],
+    /// Whether it is queued ahead of the other logs' backlog.
+    pub is_queued_ahead: bool,
     /// Whether the log leaves the table once nothing is in flight. Its directory is removed too,
     /// unless the log leaves because its topic has become tiered.
     pub deleted: bool,
@@ -127,6 +129,7 @@ impl Hosted {
             eviction_key: None,
             read_at: None,
             waits_to_write: [false; 3],
+            is_queued_ahead: false,
             deleted: false,
             is_damaged: false,
             failed_ms: None,

@@ -21,7 +21,7 @@ use ringlog_partition::slab::{DiskWorkKey, LogKey};
 use ringlog_shard::Queue;
 use ringlog_shard::fs::{DataDir, OpenMode};
 use ringlog_storage::journal::Kind;
-use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, FlushPolicy};
+use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
 
 use crate::context::Context;
 use crate::context::disk::{DiskWork, LogOp, Queued};
@@ -69,7 +69,10 @@ impl DiskWriter {
             self.submit(cx, log_key, None, u64::MAX);
             return;
         }
-        if !std::mem::replace(&mut hosted.waits_to_write[class as usize], true) {
+        // A log that has become urgent is queued once more. Its earlier turn does no harm.
+        let moves_ahead = class == Class::Behind && !hosted.is_queued_ahead && is_urgent(hosted);
+        hosted.is_queued_ahead |= moves_ahead;
+        if !std::mem::replace(&mut hosted.waits_to_write[class as usize], true) || moves_ahead {
             let age = if class == Class::Behind {
                 age_of(hosted, cx.core.wall_ms())
             } else {
@@ -88,6 +91,7 @@ impl DiskWriter {
     pub fn start_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey, class: Class) {
         let Some(hosted) = cx.logs.get_mut(log_key) else { return };
         hosted.waits_to_write[class as usize] = false;
+        hosted.is_queued_ahead &= class != Class::Behind;
         let write_bytes = match class {
             Class::Commit => u64::MAX,
             _ => cx.shared.dirs.open[hosted.dir].condition.load.portion_bytes(),
@@ -400,12 +404,20 @@ fn write_class(hosted: &Hosted) -> Class {
     }
 }
 
-/// For how long a log's next write counts as having waited. The oldest records go first, because
-/// that frees the journal. Logs that leave or have promised flushes go ahead of any backlog.
-fn age_of(hosted: &Hosted, wall_ms: i64) -> Duration {
+/// Whether a log's writes behind a journal go ahead of the other logs' backlog.
+fn is_urgent(hosted: &Hosted) -> bool {
     let log = &hosted.partition.log;
-    let is_urgent = hosted.is_leaving() || log.config().flush != FlushPolicy::default();
-    let appended_ms = log.next_write_appended_ms().filter(|_| !is_urgent);
+    hosted.is_leaving()
+        || log.journal_kind() == Kind::Flushed
+        || log.has_promised_flush()
+        || log.awaits_file()
+}
+
+/// For how long a log's next write counts as having waited. The oldest records go first, because
+/// that frees the journal.
+fn age_of(hosted: &Hosted, wall_ms: i64) -> Duration {
+    let appended_ms =
+        hosted.partition.log.next_write_appended_ms().filter(|_| !hosted.is_queued_ahead);
     Duration::from_millis(
         appended_ms.map_or(AGE_MS_MAX, |at| (wall_ms - at).clamp(0, AGE_MS_MAX)) as u64
     )

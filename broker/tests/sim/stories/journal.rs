@@ -252,7 +252,7 @@ fn a_burst_is_taken_at_once_and_survives_a_kill_and_a_lasting_overload_is_only_a
         broker.machine.disk(0).slow_down(seconds(1) / 5, seconds(600));
         let value = "x".repeat(500_000);
         let mut waits = Vec::new();
-        for _ in 0..70 {
+        for _ in 0..90 {
             waits.push(story.produce("orders", &value).await);
         }
         assert!(waits[..20].iter().all(|it| *it < seconds(1) / 10), "{waits:?}");
@@ -261,7 +261,7 @@ fn a_burst_is_taken_at_once_and_survives_a_kill_and_a_lasting_overload_is_only_a
         assert_logged(&log.take(), &["WARN", "is at its limit"]);
         story.kill(1);
         broker.machine.disk(0).slow_down(Duration::ZERO, Duration::ZERO);
-        assert_eq!(start_and_consume(&story).await.len(), 71);
+        assert_eq!(start_and_consume(&story).await.len(), 91);
     });
 }
 

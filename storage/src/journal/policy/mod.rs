@@ -287,6 +287,7 @@ impl<T: LogTable> Policy<T> {
         let mut allowance = self.room.allowance(logs);
         while allowance > 0
             && self.phase == Phase::Idle
+            && !self.closed.is_some_and(Bypass::is_passing)
             && let Some(key) = self.throttled.pop_front()
         {
             let Some(LogMut { log, usage, .. }) = logs.log_mut(key, self.kind) else { continue };
@@ -384,16 +385,26 @@ impl<T: LogTable> Policy<T> {
         let unstored = usage.dependent_bytes + backlog.unwrap_or(0);
         match backlog.and_then(|bytes| self.admit(bytes, log, usage)) {
             Ok(()) if !usage.is_waiting && self.throttle_above.is_some_and(|it| unstored > it) => {
-                if !std::mem::replace(&mut usage.is_throttled, true) {
-                    self.throttled.push_back(key);
-                }
+                self.throttle(key, usage);
                 Route::Segment(Bypass::JournalFull)
             }
             Ok(()) => {
                 self.enqueue(key, usage);
                 Route::Journal
             }
-            Err(reason) => Route::Segment(reason),
+            Err(reason) => {
+                // The journal may take the records again long before the log's backlog is stored.
+                if reason.is_passing() && usage.dependent_bytes > log.config().gather_bytes {
+                    self.throttle(key, usage);
+                }
+                Route::Segment(reason)
+            }
+        }
+    }
+
+    fn throttle(&mut self, key: T::Key, usage: &mut Usage) {
+        if !std::mem::replace(&mut usage.is_throttled, true) {
+            self.throttled.push_back(key);
         }
     }
 

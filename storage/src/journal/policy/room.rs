@@ -81,7 +81,7 @@ impl<T: LogTable> Room<T> {
         let unstored = self.unstored(logs);
         let before = std::mem::replace(&mut self.last_unstored, unstored);
         let stored = before.saturating_sub(unstored);
-        let floor = self.unstored_max.min(before).saturating_sub(stored / 2);
+        let floor = self.unstored_max.min(before.max(unstored)).saturating_sub(stored / 2);
         self.unstored_max = bytes.max(floor).min(self.sizes.burst / 16 * UNSTORED_SIXTEENTHS_MAX);
     }
 

@@ -55,6 +55,14 @@ pub enum Bypass {
     LargeWrite,
 }
 
+impl Bypass {
+    /// Whether the reason ends by itself as the disk stores older records.
+    pub(super) fn is_passing(self) -> bool {
+        use Bypass::{JournalFull, JournalSlow, NoMemory, TooMuchUnwritten};
+        matches!(self, JournalFull | JournalSlow | NoMemory | TooMuchUnwritten)
+    }
+}
+
 /// The state of a shard and of one log directory in a turn.
 #[derive(Clone, Copy, Debug)]
 pub struct Conditions {
