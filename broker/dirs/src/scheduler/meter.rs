@@ -4,7 +4,7 @@ use std::mem::take;
 use std::time::{Duration, Instant};
 
 /// A shard that has not written lately assumes this many bytes in this time.
-const PRIOR: (u64, Duration) = (2 << 20, Duration::from_millis(10));
+const PRIOR: (u64, Duration) = (256 << 10, Duration::from_millis(1));
 /// A second counts as saturated if writes have waited for this long in it.
 const SATURATED_WAIT: Duration = Duration::from_millis(800);
 /// A volume that writes fewer bytes in such a second is not saturated, but broken.

@@ -105,11 +105,11 @@ impl Rotation {
         }
     }
 
-    /// Whether a file is too old for new records. A cached file has the second half of Linux's 30 s
+    /// Whether a file is too old for new records. A cached file has the rest of Linux's 30 s
     /// to get rid of them. A new flushed file is expensive, because it is filled with zeros.
     fn is_expired(&self, now: Instant, index: usize) -> bool {
         let seconds = match self.kind {
-            Kind::Cached => 15,
+            Kind::Cached => 12,
             Kind::Flushed => 60,
         };
         self.files[index].is_older_than(now, Duration::from_secs(seconds))
