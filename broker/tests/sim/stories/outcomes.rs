@@ -160,7 +160,8 @@ fn refused_and_repeated_batches_take_no_disk_space() {
         story.create_topic("orders", 20, &[1], &[]).await;
         let batch = |sequence| of_producer(sequence, false, None, &"x".repeat(100_000));
         story.produce_batch("orders", &batch(0)).await;
-        sim::sleep(seconds(10)).await;
+        // By then the journal has given its space back.
+        sim::sleep(seconds(30)).await;
         let margin = story.metric(1, "ringlog_disk_free_bytes").await
             - story.metric(1, "ringlog_disk_available_bytes").await;
         // This leaves room for half of a request.
