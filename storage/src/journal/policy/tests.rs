@@ -473,7 +473,7 @@ fn beyond_the_backlog_busy_logs_go_on_in_order_as_the_disk_stores_and_quiet_ones
 #[test]
 fn a_log_with_a_backlog_returns_to_the_journal_by_itself_after_a_shortage() {
     let mut bench = Bench::new(Kind::Cached, 1);
-    bench.logs[0].usage.dependent_bytes = SIZE / 2;
+    bench.logs[0].usage.dependent_bytes = SIZE / 3;
     bench.conditions.is_short_of_memory = true;
     bench.turn(Duration::ZERO);
     assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::NoMemory));
