@@ -3,7 +3,7 @@
 use crate::journal::Kind;
 
 /// A journal takes as many records as the disk can store in this many seconds. So its files are
-/// empty before Linux writes them back, and a stop or a replay takes little more than that time.
+/// empty before Linux writes them back, and a stop or a replay takes about twice that time.
 const BACKLOG_SECONDS_MAX: u64 = 12;
 /// The backlog may take 1/4 of the disk's spare space, which it needs twice.
 const BACKLOG_SPACE_SHARE: u64 = 4;
