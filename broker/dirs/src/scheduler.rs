@@ -145,6 +145,8 @@ pub struct Scheduler<T> {
     pending: Option<PendingClaim>,
     /// The bytes of an admitted claim that no request has used yet.
     granted_bytes: u64,
+    /// The bytes that the requests in flight have claimed.
+    claimed_bytes: u64,
     /// Whether the shard has started a request in a standstill, and nothing has ended since.
     has_probed: bool,
     /// Whether the shard counts among the volume's waiting writers.
@@ -174,6 +176,7 @@ impl<T> Scheduler<T> {
             turns: [None; 2],
             pending: None,
             granted_bytes: 0,
+            claimed_bytes: 0,
             has_probed: false,
             is_waiting_writer: false,
             meter: WriteMeter::default(),
@@ -211,8 +214,7 @@ impl<T> Scheduler<T> {
             return self.waiting[class as usize].pop_first().map(|(_, request)| request);
         }
         if !wants_volume && self.has_claim() {
-            let pending = self.pending.take().map_or(0, |it| it.claim.bytes);
-            self.volume.release(pending + std::mem::take(&mut self.granted_bytes));
+            self.release_unused_claim();
         }
         let [has_commits, has_behind] =
             [Class::Commit, Class::Behind].map(|class| !self.waiting[class as usize].is_empty());
@@ -221,6 +223,20 @@ impl<T> Scheduler<T> {
         let is_busy = has_behind || self.accounts[Class::Behind as usize].in_flight > 0;
         self.meter.update(now, is_busy, has_commits || has_behind);
         None
+    }
+
+    fn release_unused_claim(&mut self) {
+        let pending = self.pending.take().map_or(0, |it| it.claim.bytes);
+        self.volume.release(pending + std::mem::take(&mut self.granted_bytes));
+    }
+
+    /// The shard has written everything and stops, without waiting for its reads. Their claims go
+    /// back to the other shards, which may still have a backlog to write.
+    pub fn leave_volume(&mut self) {
+        self.release_unused_claim();
+        self.volume.release(self.claimed_bytes);
+        recount(&self.volume.waiting_writers, std::mem::take(&mut self.is_waiting_writer), false);
+        self.volume = Arc::default();
     }
 
     fn has_claim(&self) -> bool {
@@ -342,6 +358,7 @@ impl<T> Scheduler<T> {
             // What exceeds the grant delays later claims.
             self.volume.claim(claimed_bytes.saturating_sub(self.granted_bytes));
             self.granted_bytes = self.granted_bytes.saturating_sub(claimed_bytes);
+            self.claimed_bytes += claimed_bytes;
             self.volume.share_out(claimed_bytes, class.yields());
         }
         Ticket { dir: self.dir, class, units, claimed_bytes, was_unqueued, begun_at: now }
@@ -359,6 +376,7 @@ impl<T> Scheduler<T> {
             let latency = unfinished.max(took / LATE_LOOK_SHARE);
             volume.adapt(now, ticket.claimed_bytes, latency, ticket.was_unqueued);
             volume.release(ticket.claimed_bytes);
+            self.claimed_bytes -= ticket.claimed_bytes;
             self.has_probed = false;
         }
         if matches!(class, Class::Commit | Class::Behind) {

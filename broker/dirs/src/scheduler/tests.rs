@@ -246,3 +246,16 @@ fn a_shard_that_is_stuck_with_the_whole_window_does_not_stop_the_others() {
     bench.queue.volume.claim(8 * MIB as u64);
     assert!((MS..100 * MS).contains(&bench.wait_of(Behind)));
 }
+
+#[test]
+fn a_shard_that_stops_during_its_reads_leaves_the_window_to_the_others() {
+    let mut bench = Bench::new();
+    let mut other = Scheduler::new(DirIndex::FIRST, bench.queue.volume.clone());
+    bench.begin(Read);
+    bench.push(Read);
+    assert_eq!(bench.pop(), None);
+    other.push(bench.now, Behind, Behind);
+    assert_eq!(other.pop(bench.now), None);
+    bench.queue.leave_volume();
+    assert_eq!(other.pop(bench.now), Some(Behind));
+}

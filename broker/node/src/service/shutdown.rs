@@ -88,6 +88,9 @@ impl Shutdown {
             return;
         }
         self.is_done = true;
+        for dir in &mut cx.disk.dirs {
+            dir.scheduler.leave_volume();
+        }
         let unopened = parts.lifecycle.unopened_logs(cx);
         let log_keys: Vec<_> = cx.logs.keys().collect();
         let open = log_keys.into_iter().filter_map(|log_key| cx.logs.remove(log_key)).collect();
