@@ -320,8 +320,8 @@ pub struct CheckedBatch {
 
 /// The result of a job on a helper thread.
 pub enum Completion {
-    /// The allocator has returned its free pages to the system.
-    HeapTrimmed,
+    /// A job has ended for which nothing waits.
+    Unobserved,
     /// A file operation of a log has ended. If it created a segment, the result is the open file.
     LogOp {
         dir: DirIndex,

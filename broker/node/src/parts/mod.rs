@@ -506,7 +506,7 @@ impl Parts {
                 let failure = Failure::Invalid(why.to_string());
                 self.forwarding_ended(cx, key, &wrapped.envelope, Err(failure));
             }
-            Completion::HeapTrimmed => {}
+            Completion::Unobserved => {}
             Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
             Completion::DeadLetters(key, batch, offsets) => {
                 self.shares.post.built(cx, key, batch, offsets)

@@ -151,12 +151,17 @@ impl Journal {
             let Journal { dir, name, .. } = *self;
             let data = cx.shared.dirs.open[dir].data.clone();
             let is_buffered = !self.file.is_direct();
-            // Closing a file can wait for the file system too.
-            let previous = self.other_file.take_if(|_| job.action != FileAction::Empty);
-            cx.spawn(dir, Queue::Urgent, move || {
-                if let Some(previous) = previous {
+            if job.action != FileAction::Empty
+                && let Some(previous) = self.other_file.take()
+            {
+                // This waits for the disk, and so can closing the file. The next file must not.
+                let data = data.clone();
+                cx.spawn(dir, Queue::Unordered, move || {
                     journal_files::keep_dirty_share(&data, name, &previous);
-                }
+                    Completion::Unobserved
+                });
+            }
+            cx.spawn(dir, Queue::Urgent, move || {
                 let result = journal_files::run(&data, name, job, is_buffered);
                 Completion::JournalFile(dir, name.kind, job, result)
             });
