@@ -146,8 +146,12 @@ impl Rotation {
         if self.is_expired(now, self.active) {
             return 0;
         }
-        let wanted = (used / 2).clamp(self.size / SMALL_FILE_SHARE, self.size / LARGE_FILE_SHARE);
-        wanted.max(self.files[self.active].frame_bytes)
+        self.wanted_file_bytes(used).max(self.files[self.active].frame_bytes)
+    }
+
+    #[inline]
+    fn wanted_file_bytes(&self, used: u64) -> u64 {
+        (used / 2).clamp(self.size / SMALL_FILE_SHARE, self.size / LARGE_FILE_SHARE)
     }
 
     /// Makes the next file the active one from the sequence number `head` on, if it is time for
@@ -217,10 +221,13 @@ impl Rotation {
                 || self.files[index].frame_bytes > self.size / OVERSIZED_SHARE
         };
         if !wants_next {
-            // Beside a backlog, spare files would bring the dirty pages above Linux's limit.
+            // Beside a backlog, spare files would bring the dirty pages above Linux's limit. After
+            // a backlog, its files are much larger than necessary, and a `sync` would write them.
+            let spare_bytes_max =
+                if used > self.size / 2 { 0 } else { 2 * self.wanted_file_bytes(used) };
             let is_surplus = |index: usize| {
-                used > self.size / 2
-                    && self.files[index].since.is_some()
+                self.kind == Kind::Cached
+                    && self.files[index].frame_bytes > spare_bytes_max
                     && self.next != Some(index)
             };
             return find(FileAction::Empty, &|index| is_spent(index) || is_surplus(index));
@@ -287,6 +294,23 @@ mod tests {
             assert!(oldest < Duration::from_secs(29), "{oldest:?} at {rate}");
             assert!(largest <= SIZE + rate, "{largest} bytes at {rate}");
         }
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "any moment will do")]
+    fn the_large_files_of_a_burst_are_emptied_as_soon_as_its_backlog_is_stored() {
+        let now = Instant::now();
+        let mut rotation = Rotation::new(Kind::Cached, SIZE);
+        let head = SIZE / 8;
+        let job = rotation.next_job(now, head, head).unwrap();
+        rotation.job_done(job, true);
+        assert!(rotation.rotate(now, head, head));
+        rotation.tick();
+        assert_eq!(rotation.next_job(now, head, 0), None, "no frame has released it");
+        rotation.released = head;
+        rotation.tick();
+        let emptying = FileJob { index: 0, action: FileAction::Empty };
+        assert_eq!(rotation.next_job(now, head, 0), Some(emptying));
     }
 
     #[test]
