@@ -8,9 +8,17 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use rustix::fs::{major, minor, syncfs};
+
+/// A disk still writes a backlog if it is busy for 9/10 of this time.
+const BACKLOG_SAMPLE: Duration = Duration::from_millis(500);
+/// The wait for a backlog ends after a minute, because another program may keep the disk busy.
+const BACKLOG_SAMPLES_MAX: usize = 120;
+/// A broker gets this long to discard its copies of a backlog, which a flush would write too.
+const DISCARD_TIME: Duration = Duration::from_secs(2);
 
 /// The device of a file system.
 #[derive(Clone)]
@@ -79,19 +87,37 @@ impl Disk {
     /// Flushes the file system, and returns the cost since the flush that has returned `start`.
     pub fn cost_since(&self, start: DiskCounters) -> Option<DiskCost> {
         let end = self.counters()?;
-        Some(DiskCost::of(start, end, self.flush()?))
+        let settled = self.await_backlog(end)?;
+        Some(DiskCost::of([start, end], [settled, self.flush()?]))
+    }
+
+    /// Waits while the disk stays busy after the `end` of a run, and returns its counters. No flush
+    /// reaches the records that a broker with direct I/O still has in its own memory.
+    fn await_backlog(&self, end: DiskCounters) -> Option<DiskCounters> {
+        let mut last = end;
+        for busy_samples in 0..BACKLOG_SAMPLES_MAX {
+            sleep(BACKLOG_SAMPLE);
+            let before = std::mem::replace(&mut last, self.counters()?);
+            if last.busy_seconds - before.busy_seconds < 0.9 * BACKLOG_SAMPLE.as_secs_f64() {
+                if busy_samples > 0 {
+                    sleep(DISCARD_TIME);
+                }
+                break;
+            }
+        }
+        self.counters()
     }
 }
 
 impl DiskCost {
     /// Both the busy time and the time at the best speed that was seen are upper bounds. The first
     /// is too high after a stream of small writes, and the second after a short flush.
-    fn of(start: DiskCounters, end: DiskCounters, flushed: DiskCounters) -> DiskCost {
+    fn of([start, end]: [DiskCounters; 2], [settled, flushed]: [DiskCounters; 2]) -> DiskCost {
         let speed = |from: DiskCounters, to: DiskCounters| {
             (to.bytes - from.bytes) / (to.read_at - from.read_at).as_secs_f64()
         };
-        let at_best_speed =
-            (flushed.bytes - start.bytes) / speed(start, end).max(speed(end, flushed));
+        let best_speed = speed(start, end).max(speed(end, settled)).max(speed(settled, flushed));
+        let at_best_speed = (flushed.bytes - start.bytes) / best_speed;
         DiskCost {
             written_bytes: flushed.written_bytes - start.written_bytes,
             seconds: at_best_speed.min(flushed.busy_seconds - start.busy_seconds),
@@ -131,8 +157,11 @@ mod tests {
             ("a slow flush of little data", [40.0, 40.0, 1.0], [42.0, 42.0, 3.0], 3.0),
             ("nothing is written", [40.0, 0.0, 0.0], [40.0, 0.0, 0.0], 0.0),
         ] {
-            let cost = DiskCost::of(counters([0.0; 3]), counters(end), counters(flushed));
+            let run = [[0.0; 3], end].map(counters);
+            let cost = DiskCost::of(run, [end, flushed].map(counters));
             assert_eq!(cost.seconds, expected, "{story}");
+            let cost = DiskCost::of(run, [flushed, flushed].map(counters));
+            assert_eq!(cost.seconds, expected, "{story}, and the broker writes the rest itself");
         }
     }
 }
