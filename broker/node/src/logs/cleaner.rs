@@ -102,8 +102,8 @@ impl LogCleaner {
         let dirtiest = self.cleanable_logs(cx).max_by_key(|it| it.partition.log.dirty_bytes())?;
         Some(format!(
             "Compaction falls behind on shard {}: {} MiB are not compacted, with the largest part \
-             in {}. Check log.cleaner.io.max.bytes.per.second and log.cleaner.dedupe.buffer.size, \
-             or spread the writes over more shards and disks.",
+             in {}. Check the load on the disk, log.cleaner.io.max.bytes.per.second and \
+             log.cleaner.dedupe.buffer.size, or spread the writes over more shards and disks.",
             cx.world.shard.index(),
             self.backlog(cx).bytes >> 20,
             dirtiest.partition.log.dir().display(),

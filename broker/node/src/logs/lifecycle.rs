@@ -851,11 +851,13 @@ fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
         );
     }
     if !report.removed_segments.is_empty() {
+        // On a busy disk, a log creates its next segments before it has written the earlier ones.
+        // So this is no sign of damage, unless flushed records are missing too.
         let segments = &report.removed_segments;
-        tracing::error!(
+        tracing::warn!(
             partition = dir,
             ?segments,
-            "recovery removed the segments after a corrupt batch"
+            "recovery removed the segments after the last valid batch"
         );
     }
 }
