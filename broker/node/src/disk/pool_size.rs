@@ -93,7 +93,7 @@ impl PoolSize {
             if unused > budget + cx.account.total() / 16 {
                 cx.spawn_unordered(|| {
                     trim_heap();
-                    Completion::Unobserved
+                    Completion::HeapTrimmed
                 });
             }
         }

@@ -320,8 +320,8 @@ pub struct CheckedBatch {
 
 /// The result of a job on a helper thread.
 pub enum Completion {
-    /// A job has ended for which nothing waits.
-    Unobserved,
+    /// The allocator has returned its free pages to the system.
+    HeapTrimmed,
     /// A file operation of a log has ended. If it created a segment, the result is the open file.
     LogOp {
         dir: DirIndex,
@@ -374,6 +374,8 @@ pub enum Completion {
     LogClosed(DirIndex, TopicPartition, Result<(), DiskError>),
     /// A job on a file of a journal, with the file that it has opened.
     JournalFile(DirIndex, journal::Kind, journal::FileJob, io::Result<Option<File>>),
+    /// The write-back that keeps a journal's share of dirty pages has ended.
+    JournalWrittenBack(DirIndex, journal::Kind),
     /// The free space has been measured.
     SpaceMeasured(DirIndex),
     /// An attempt to write the checkpoint files.

@@ -506,7 +506,7 @@ impl Parts {
                 let failure = Failure::Invalid(why.to_string());
                 self.forwarding_ended(cx, key, &wrapped.envelope, Err(failure));
             }
-            Completion::Unobserved => {}
+            Completion::HeapTrimmed => {}
             Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
             Completion::DeadLetters(key, batch, offsets) => {
                 self.shares.post.built(cx, key, batch, offsets)
@@ -545,6 +545,7 @@ impl Parts {
             Completion::JournalFile(dir, kind, job, it) => {
                 self.disk.journals.file_job_done(cx, dir, kind, job, it)
             }
+            Completion::JournalWrittenBack(dir, kind) => self.disk.journals.written_back(dir, kind),
             Completion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
             Completion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),
         }

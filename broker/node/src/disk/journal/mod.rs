@@ -127,6 +127,11 @@ impl Journals {
         journal.file_job_done(cx, job, result);
     }
 
+    /// A helper has ended its write-back for a journal.
+    pub fn written_back(&mut self, dir: DirIndex, kind: Kind) {
+        self.0[dir][kind as usize].as_mut().expect("it began the job").is_writing_back = false;
+    }
+
     /// When [`Journals::write`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         self.all().any(|journal| journal.policy.is_group_due()).then(|| cx.core.now())

@@ -32,6 +32,8 @@ pub struct Journal {
     file: File,
     /// The next file once it is open, and until then the previous one.
     other_file: Option<File>,
+    /// Whether a helper runs [`journal_files::keep_dirty_share`]. One at a time is enough.
+    pub is_writing_back: bool,
     frame: FrameBuilder,
     /// A buffer for one log's extents; only its capacity is kept.
     extents: Vec<Extent>,
@@ -42,7 +44,16 @@ impl Journal {
         let mode = WriteMode::of(name.kind, dirs.are_several());
         let policy = Policy::new(dir, name.kind, mode, dirs.open[dir].journal_sizes);
         let frame = FrameBuilder::default();
-        Journal { policy, dir, name, file, other_file: None, frame, extents: Vec::new() }
+        Journal {
+            policy,
+            dir,
+            name,
+            file,
+            other_file: None,
+            is_writing_back: false,
+            frame,
+            extents: Vec::new(),
+        }
     }
 
     /// Writes the next group, if one is due. Returns whether it did.
@@ -151,17 +162,21 @@ impl Journal {
             let Journal { dir, name, .. } = *self;
             let data = cx.shared.dirs.open[dir].data.clone();
             let is_buffered = !self.file.is_direct();
-            if job.action != FileAction::Empty
-                && let Some(previous) = self.other_file.take()
+            let mut previous = self.other_file.take_if(|_| job.action != FileAction::Empty);
+            if !self.is_writing_back
+                && let Some(previous) = previous.take()
             {
-                // This waits for the disk, and so can closing the file. The next file must not.
+                // This waits for the disk, which the next file must not.
+                self.is_writing_back = true;
                 let data = data.clone();
                 cx.spawn(dir, Queue::Unordered, move || {
                     journal_files::keep_dirty_share(&data, name, &previous);
-                    Completion::Unobserved
+                    Completion::JournalWrittenBack(dir, name.kind)
                 });
             }
             cx.spawn(dir, Queue::Urgent, move || {
+                // Closing a file can wait for the file system too.
+                drop(previous);
                 let result = journal_files::run(&data, name, job, is_buffered);
                 Completion::JournalFile(dir, name.kind, job, result)
             });
