@@ -104,7 +104,7 @@ impl Producer {
         let options = &cx.options.producing;
         let id = cx.shared.id << 16 | number as u64;
         let is_fixed = options.batch_messages.is_some();
-        let fitting = (REQUEST_BYTES / cx.batches.record_bytes).max(1.0) as u64;
+        let fitting = (REQUEST_BYTES / cx.batches.bytes_per_message()).max(1.0) as u64;
         let limits = Limits {
             batch_messages: cx.batches.capacity as u64,
             is_oversized: cx.batches.bytes_per_message() >= options.batch_bytes as f64,

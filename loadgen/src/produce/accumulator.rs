@@ -201,8 +201,10 @@ impl Accumulator {
         let mut messages = 0;
         for _ in 0..listed {
             let Destination { partitions, due_at, .. } = &mut self.destinations[destination];
+            let next =
+                self.partitions[partitions[0]].waiting.front().map_or(0, |it| it.due.count());
             if request.len() == self.limits.request_batches
-                || messages >= self.limits.request_messages
+                || (messages > 0 && messages + next > self.limits.request_messages)
             {
                 *due_at = was_due_at;
                 break;
@@ -305,6 +307,17 @@ mod tests {
         let request = drain(&mut waiting, 40, 7);
         assert_eq!(request.iter().map(|it| it.due.count()).collect::<Vec<_>>(), [2, 1]);
         assert_eq!(waiting.destinations[0].due_at, 90);
+    }
+
+    #[test]
+    fn only_its_first_batch_may_make_a_request_too_large() {
+        for (request_messages, batches) in [(1, 1), (3, 1), (4, 2)] {
+            let mut waiting = Accumulator::new(Limits { request_messages, ..LIMITS }, &[7; 3]);
+            for partition in [0, 0, 1, 1, 2, 2] {
+                waiting.append(0, partition, 0);
+            }
+            assert_eq!(drain(&mut waiting, 50, 7).len(), batches);
+        }
     }
 
     #[test]
