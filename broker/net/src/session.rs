@@ -30,6 +30,8 @@ const UNANSWERED_BYTES_MAX: usize = 16 << 20;
 /// The largest capacity, in bytes, that an empty input buffer may keep. It is small because
 /// thousands of idle connections may each keep that much.
 const INPUT_KEPT_MAX: usize = 4 << 10;
+/// Only the length of the input is counted, so its buffer is at most this many times as large.
+const INPUT_SLACK_FACTOR: usize = 4;
 
 /// Ticks without progress after which a reader counts as stuck.
 const STUCK_TICKS: u32 = 5;
@@ -306,8 +308,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             // Compact only occasionally, or each of thousands of small frames would move all the
             // others.
             buffer.drain(..handled);
-            // Only the length is counted, so a few bytes must not keep a large buffer.
-            buffer.shrink_to(INPUT_KEPT_MAX.max(4 * buffer.len()));
+            buffer.shrink_to(INPUT_KEPT_MAX.max(INPUT_SLACK_FACTOR * buffer.len()));
             handled = 0;
         }
         self.input = buffer;
@@ -330,6 +331,10 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             let take = (want - self.input_bytes()).min(bytes.len() - moved);
             if take == 0 {
                 return Ok((moved, false));
+            }
+            if want <= INPUT_SLACK_FACTOR * (self.input_bytes() + take) {
+                // A buffer that grows by doubling would copy a large frame once more.
+                self.input.reserve(want - self.input_bytes());
             }
             self.keep(&bytes[moved..moved + take]);
             moved += take;
