@@ -97,6 +97,8 @@ pub enum DiskKind<W> {
         size: u64,
         /// Whether the directory entry must be durable when the op completes.
         durable: bool,
+        /// Whether the directory's other entries must be durable before the file exists.
+        ordered: bool,
     },
     /// Extend the file and allocate its space ahead of the writer.
     Allocate {

@@ -123,6 +123,8 @@ impl<M: Memory> Log<M> {
         let before = index.checked_sub(1).and_then(|at| self.segments[at].writer.as_ref());
         let follows_open = before.is_none_or(|before| before.state == FileState::Open);
         let follows_sealed = index > 0 && before.is_none();
+        // Recovery would take the loss of only the first segment for the work of retention.
+        let ordered = index == 1 && before.is_some_and(|before| !before.is_dir_entry_synced);
         let may_create = follows_open && !self.awaits_first_snapshot(index);
         let size_before = index.checked_sub(1).map_or(0, |at| self.segments[at].size);
         let segment = &mut self.segments[index];
@@ -135,7 +137,7 @@ impl<M: Memory> Log<M> {
             // name of this file says where the log ends.
             writer.state = FileState::Opening;
             writer.is_dir_entry_synced = true;
-            let kind = DiskKind::Create { path: segment.log_name(), size: 0, durable: true };
+            let kind = DiskKind::Create { path: segment.log_name(), size: 0, durable: true, ordered };
             return self.hand_out(index, Purpose::Create, kind, out);
         }
         let is_absent = writer.state == FileState::Absent;
@@ -152,11 +154,14 @@ impl<M: Memory> Log<M> {
             writer.allocated = size;
             // Flushing the directory here would stall the log behind all I/O in flight. It is
             // skipped where recovery can detect a missing segment and cut there. Recovery cannot do
-            // that in a compacted log, or for the first segment.
-            let durable =
-                !writer.is_dir_entry_synced && (index == 0 || self.config.cleanup.compact);
+            // that in a compacted log, or if only this file's name says where the log starts. And a
+            // new `synced` log can share the flushes of a journal only once its file is durable.
+            let is_synced = self.config.durability == Durability::Synced;
+            let needs_entry = self.config.cleanup.compact
+                || (index == 0 && (segment.base_offset > 0 || is_synced));
+            let durable = needs_entry && !writer.is_dir_entry_synced;
             writer.is_dir_entry_synced |= durable;
-            let kind = DiskKind::Create { path: segment.log_name(), size, durable };
+            let kind = DiskKind::Create { path: segment.log_name(), size, durable, ordered };
             return self.hand_out(index, Purpose::Create, kind, out);
         }
         if writer.state == FileState::Opening {

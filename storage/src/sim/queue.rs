@@ -125,7 +125,10 @@ impl SimDisk {
         let node = self.queue.open.get(&op.file).map(|file| file.node);
         let node = node.ok_or(DiskError::new(DiskErrorKind::NotFound));
         match op.kind {
-            DiskKind::Create { path, size, durable } => {
+            DiskKind::Create { path, size, durable, ordered } => {
+                if ordered {
+                    self.sync_names(&self.queue.dir.clone());
+                }
                 self.perform_create(op.file, &path, size)?;
                 if durable {
                     self.sync_names(&self.queue.dir.clone());
@@ -213,7 +216,10 @@ impl SimDisk {
     fn partly(&mut self, op: DiskOp<SimWrite>) {
         let node = self.queue.open.get(&op.file).map(|file| file.node);
         match op.kind {
-            DiskKind::Create { path, size, .. } => {
+            DiskKind::Create { path, size, ordered, .. } => {
+                if ordered {
+                    self.sync_names(&self.queue.dir.clone());
+                }
                 let path = self.queue.dir.join(path);
                 if let Ok(node) = self.create(&path) {
                     let before = self.volume.files[node].size();

@@ -480,7 +480,10 @@ fn run_blocking(
 ) -> io::Result<Option<SegmentFile>> {
     let path = |name: &PathBuf| dir.join(name);
     match kind {
-        DiskKind::Create { path: name, size, durable } => {
+        DiskKind::Create { path: name, size, durable, ordered } => {
+            if *ordered {
+                data.sync_dir(dir)?;
+            }
             let (io, lease) = lease.expect("a segment is opened with a lease");
             let file = open_segment(data, &path(name), io, OpenMode::Create)?;
             let current_size = file.size()?;

@@ -99,9 +99,9 @@ fn a_later_segments_entry_goes_with_its_first_flush() {
     assert_eq!(flush().as_deref(), Some("sync"));
 }
 
-/// After a restart, thousands of logs open their files at the same time.
+/// After a restart, and in a new topic, thousands of logs open their files at the same time.
 #[test]
-fn only_a_new_log_flushes_its_directory_to_open_its_file() {
+fn a_log_opens_its_file_without_a_flush_of_its_directory() {
     for (batches, hint) in [(0, CLEAN), (0, CRASHED), (1, CLEAN), (1, CRASHED)] {
         let mut bench = Bench::new(config());
         for _ in 0..batches {
@@ -110,8 +110,11 @@ fn only_a_new_log_flushes_its_directory_to_open_its_file() {
         bench.close();
         bench.open(config(), hint).expect("the log opens");
         bench.append(1, 10);
-        let DiskKind::Create { durable, .. } = bench.take()[0].kind else { panic!("not opened") };
-        assert_eq!(durable, batches == 0, "{hint:?}");
+        let kind = &bench.take()[0].kind;
+        assert!(
+            matches!(kind, DiskKind::Create { durable: false, ordered: false, .. }),
+            "{hint:?}"
+        );
     }
 }
 

@@ -140,7 +140,7 @@ fn a_recovery_point_is_flushed_before_it_is_told() {
     );
     bench.done(3);
     bench.done(4);
-    assert_eq!(bench.ops(), ["6 sync"]);
+    assert_eq!(bench.ops(), ["6 sync with its entry"]);
     bench.done(6);
     assert_eq!(bench.ops(), [""; 0], "it vouches for the epochs' file, too");
     bench.done(5);
@@ -169,7 +169,7 @@ fn sealing_cuts_flushes_and_files_while_the_next_segment_is_written() {
     bench.done(6);
     assert_eq!(bench.log().written_offset(), 2, "the first segment is written");
     bench.done(3);
-    assert_eq!(bench.ops(), ["7 sync"]);
+    assert_eq!(bench.ops(), ["7 sync with its entry"]);
     bench.done(7);
     assert_eq!(bench.log().flushed_offset(), 1);
     assert_eq!(
