@@ -105,11 +105,6 @@ impl<K: Key, T> Gathers<K, T> {
         gather.open_parts == 0
     }
 
-    /// Whether the request is stored and has no open part.
-    pub fn is_complete(&self, key: K) -> bool {
-        self.gathers.get(key).is_some_and(|gather| gather.open_parts == 0)
-    }
-
     /// The time at which [`Gathers::overdue`] should be called next.
     pub fn due_at(&self) -> Option<Instant> {
         self.search_at
@@ -183,8 +178,9 @@ mod tests {
         assert_eq!(gathers.overdue(start + second * 2), [slow]);
         gathers.remove(slow);
         let successor = gathers.insert(());
+        gathers.add_parts(successor, 1);
         assert!(!gathers.part_done(slow), "a late part is ignored");
-        assert!(gathers.is_complete(successor));
+        assert!(gathers.part_done(successor));
 
         assert_eq!(gathers.overdue(start + second * 9), [slower]);
         assert_eq!(gathers.due_at(), None);

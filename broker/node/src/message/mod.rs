@@ -144,7 +144,7 @@ pub struct FetchPart {
     /// The fetch's current pass over its partitions. Results of an earlier pass are ignored.
     pub pass: u32,
     /// When the shard must answer, even if some of its disk reads have not ended.
-    pub cut_at: Option<std::time::Instant>,
+    pub timeout_at: Option<std::time::Instant>,
     /// The most bytes to return for all partitions together.
     pub bytes_max: usize,
     /// The isolation level of the fetch.
@@ -258,8 +258,8 @@ pub enum Message {
     /// Asks the owner to read partitions. The owner answers with [`Message::Fetched`], and later
     /// sends [`Message::Wake`] or [`Message::Moved`] once when a partition has more data.
     Fetch(FetchPart),
-    /// The answer to [`Message::Fetch`]. `is_short` says that a read has lacked memory.
-    Fetched { request: FetchKey, pass: u32, results: Vec<Fetched>, is_short: bool },
+    /// The answer to [`Message::Fetch`]. `lacks_memory` says that a read has lacked memory.
+    Fetched { request: FetchKey, pass: u32, results: Vec<Fetched>, lacks_memory: bool },
     /// A partition that this fetch waits for has more data.
     Wake { request: FetchKey },
     /// The partitions that have changed in one turn, each as a fetch session and a position in it.

@@ -285,7 +285,7 @@ impl Parts {
 
     /// When [`Parts::commit`] has new work, or a delayed write or read to start.
     pub fn commit_deadline(&self, cx: &Context<'_>) -> Option<Instant> {
-        if !cx.outbox.events.is_empty() || !cx.logs.dirty().is_empty() {
+        if !cx.outbox.events.is_empty() || !cx.logs.dirty().is_empty() || self.fetches.has_woken() {
             return Some(cx.core.now());
         }
         let deadlines = [cx.disk.deadline(cx.core.now()), self.disk.journals.deadline(cx)];
@@ -364,8 +364,8 @@ impl Parts {
             }
             Message::UnackedFailed { conn, error } => fail_unacked(cx, conn, error),
             Message::Fetch(part) => fetches.serve_shard(cx, from, part),
-            Message::Fetched { request, pass, results, is_short } => {
-                fetches.fetched(cx, request, pass, results, is_short);
+            Message::Fetched { request, pass, results, lacks_memory } => {
+                fetches.fetched(cx, request, pass, results, lacks_memory);
             }
             Message::Wake { request } => fetches.wake_fetch(cx, request),
             Message::Moved(places) => {
@@ -483,6 +483,7 @@ impl Parts {
         self.peers.brokers_changed(cx);
         self.tier.upkeep.follow(cx, delta);
         self.shares.metadata_changed();
+        self.fetches.logs_changed(cx);
         if cx.world.config.authorizer.is_some() && !Arc::ptr_eq(&delta.old.acls, &delta.new.acls) {
             self.fetches.rights_changed(cx);
             self.shares.requests.end_fetches(cx);
@@ -586,6 +587,7 @@ impl Parts {
                 }
                 Event::PieceAnswered(conn, reply) => self.long_requests.answered(cx, conn, *reply),
                 Event::Elected(log_key) => {
+                    self.fetches.logs_changed(cx);
                     self.coordinators.schedule_load(log_key);
                     self.partition_calls.settlements.elected(cx, log_key);
                 }

@@ -2,8 +2,8 @@
 //!
 //! A *pass* reads the available records of each partition: from memory, from files, or from the
 //! owning shard. If that is not enough, the fetch watches its partitions, and another pass runs
-//! when a high watermark moves (rule 45 of `wire/PROTOCOL.md`). Nothing polls. A connection has one
-//! fetch in progress at a time, and a fetch with many partitions pauses between passes. A fetch on
+//! when a high watermark moves (rule 45 of `wire/PROTOCOL.md`). [`state`] makes these decisions,
+//! and this module carries them out. A connection has one fetch in progress at a time. A fetch on
 //! behalf of another shard works the same way with a different [`Origin`]. An incremental fetch
 //! (KIP-227) reads only its session's active partitions ([`sessions`]).
 //!
@@ -18,8 +18,9 @@ mod replicas;
 mod response;
 mod sessions;
 mod shares;
+mod state;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,7 +32,7 @@ use ringlog_metrics::snapshot::FetchFigures;
 use ringlog_partition::fetch_session::Sessions;
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::{Advanced, SessionWatcher, TopicName, Watcher};
-use ringlog_partition::slab::{FetchKey, HandoverKey, LogKey, SessionKey, SharePartitionKey};
+use ringlog_partition::slab::{FetchKey, HandoverKey, LogKey, SessionKey, SharePartitionKey, Slab};
 use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
@@ -43,38 +44,20 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use self::handover::{Client, Parked};
 use self::long_reads::{LongRead, Step};
 use self::response::{bytes_per_shard, count_fetched};
+pub use self::state::PASS_WAIT_MIN;
+use self::state::{AfterPass, BACKOFF, FetchMachine, FetchQueues};
 use crate::context::Context;
 use crate::files::read::{ColdRead, FetchEntry, ReadFor, within_a_read};
 use crate::memory::account::Charge;
 use crate::message::event::Event;
 use crate::message::{FetchPart, Message};
 use crate::replication::pushing::leader_throttle;
-use crate::requests::{PARTS_WAIT_MAX, opening};
+use crate::requests::PARTS_WAIT_MAX;
 use crate::tier::reads;
 use crate::tier::reads::{Blocked, Read};
 
 /// The upper limit on a fetch's `max_wait_ms`. Longer waits are shortened to this.
 pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
-/// A fetch with more partitions than this pauses after each pass, for [`REST_PER_PARTITION`] per
-/// partition. Otherwise it would read all partitions whenever one of them changes.
-const PARTITIONS_AT_ONCE: usize = 1000;
-/// The pause per partition between two passes of a large fetch. It is several times what a pass
-/// takes per partition.
-const REST_PER_PARTITION: Duration = Duration::from_micros(1);
-
-/// The least time that a pass gets for its disk reads and other shards, even after the fetch's
-/// deadline. Without it, a fetch with `max_wait_ms` = 0 would never get records from the disk.
-pub const PASS_WAIT_MIN: Duration = Duration::from_millis(500);
-
-/// How much longer than for its own disk reads a pass waits for the answers of other shards.
-const SHARD_WAIT_MAX: Duration = Duration::from_secs(5);
-const _: () = assert!(SHARD_WAIT_MAX.as_secs() > opening::READ_WAIT_MAX.as_secs());
-
-/// How long a fetch that lacks memory or an open log waits before it tries again.
-const BACKOFF: Duration = Duration::from_millis(20);
-/// A fetch whose records found no room waits 1 ms longer for every this many bytes of them, which
-/// is several times what it takes to read them again.
-const REREAD_BYTES_PER_MS: usize = 100_000;
 
 /// A follower can add a partition to its session only when its last fetch is answered, and the
 /// producers of that partition wait meanwhile. So a broker that has just gained a leadership holds
@@ -94,6 +77,7 @@ enum Origin {
         request: FetchKey,
         pass: u32,
         session: Option<SessionKey>,
+        timeout_at: Option<Instant>,
     },
     /// The share partition with this key, on this shard.
     Share(SharePartitionKey),
@@ -153,21 +137,8 @@ pub struct PendingFetch {
     bytes_max: usize,
     /// The isolation level. A read_committed fetch also gets the list of aborted transactions.
     isolation: Isolation,
-    began: Instant,
-    deadline: Instant,
-    /// How long after `deadline` the fetch still waits for memory. It extends a consumer's short
-    /// `max_wait_ms` to [`PASS_WAIT_MIN`], so that the consumer does not retry in a busy loop.
-    memory_grace: Duration,
-    /// No pass starts before this time, except at the deadline.
-    rests_until: Instant,
-    /// When this pass stops waiting for the disk, if it has parts.
-    cut_at: Option<Instant>,
-    /// When the fetch first met a log that was being opened.
-    met_opening_at: Option<Instant>,
-    /// Whether a watched partition has changed since this pass began.
-    woken: bool,
-    /// Whether this pass skipped a read for lack of read memory, on any shard.
-    is_short: bool,
+    /// Events that change its state go through [`FetchQueues::apply`].
+    machine: FetchMachine,
 }
 
 impl PendingFetch {
@@ -193,73 +164,27 @@ impl PendingFetch {
             reading: BTreeMap::new(),
             pass: 0,
             bytes_min: 0,
-            began: cx.core.now(),
-            deadline: cx.core.now() + BACKOFF,
-            memory_grace: Duration::ZERO,
-            rests_until: cx.core.now(),
-            cut_at: None,
-            met_opening_at: None,
-            woken: false,
-            is_short: false,
+            machine: FetchMachine::new(cx.core.now(), BACKOFF, false),
         }
-    }
-
-    /// Whether this pass has to be repeated, because a leader's log was being [opened](opening).
-    fn waits_for_log(&mut self, cx: &Context<'_>) -> bool {
-        let mut is_opening = false;
-        for ((fetch, place), result) in self.fetches.iter_mut().zip(&self.results) {
-            is_opening |= result.error == ErrorCode::NotLeaderOrFollower
-                && opening::refresh_place(cx, fetch.from, place);
-        }
-        // Producers of other partitions wait for a follower's fetch.
-        let is_of_consumer =
-            self.isolation != Isolation::Replica && !matches!(self.origin, Origin::Share(_));
-        let now = cx.core.now();
-        is_opening
-            && is_of_consumer
-            && !cx.world.stopping
-            && now < *self.met_opening_at.get_or_insert(now) + opening::READ_WAIT_MAX
-    }
-
-    /// When the fetch stops waiting for memory.
-    fn memory_deadline(&self) -> Instant {
-        self.deadline + self.memory_grace
-    }
-
-    /// Whether the fetch can be answered now (rules 45 and 46 of `wire/PROTOCOL.md`). The cheap
-    /// checks come first.
-    fn is_enough(&self, now: Instant) -> bool {
-        let bytes: usize = self.results.iter().map(Fetched::bytes).sum();
-        if bytes >= self.bytes_min
-            || self.deadline <= now
-            || self.results.iter().any(Fetched::is_urgent)
-        {
-            return true;
-        }
-        if self.isolation == Isolation::Replica {
-            // Bytes that a throttle holds back do not count towards `min_bytes`.
-            return false;
-        }
-        let counted = self.fetches.iter().zip(&self.results);
-        let bytes: usize = counted
-            .map(|((fetch, _), it)| enough::bytes_available(fetch, it, self.isolation))
-            .sum();
-        bytes >= self.bytes_min
     }
 }
 
+/// A client's fetch. If the client is a follower, it waits for at most `follower_wait_max`.
 fn plan(
     cx: &Context<'_>,
     to: ReplyTo,
     view: &RequestView<'_>,
     reader: Reader,
     claimant: Option<Box<Claimant>>,
+    follower_wait_max: Duration,
 ) -> PendingFetch {
     let at_least_0 = |n: i32| usize::try_from(n).unwrap_or(0);
-    let wait = Duration::from_millis(at_least_0(view.max_wait_ms()) as u64).min(FETCH_WAIT_MAX);
     let bytes_max =
         at_least_0(view.max_bytes()).min(cx.shared.config.defaults.fetch_max_bytes as usize);
     let (requester, isolation) = Requester::of(cx.world, view, to.listener);
+    let is_consumer = isolation != Isolation::Replica;
+    let wait_max = if is_consumer { FETCH_WAIT_MAX } else { follower_wait_max };
+    let wait = Duration::from_millis(at_least_0(view.max_wait_ms()) as u64).min(wait_max);
     let mut pending = PendingFetch {
         origin: Origin::Client(to),
         requester,
@@ -273,17 +198,7 @@ fn plan(
         bytes_min: at_least_0(view.min_bytes()).min(bytes_max),
         bytes_max,
         isolation,
-        began: cx.core.now(),
-        deadline: cx.core.now() + wait,
-        memory_grace: match isolation {
-            Isolation::Replica => Duration::ZERO,
-            _ => PASS_WAIT_MIN.saturating_sub(wait),
-        },
-        rests_until: cx.core.now(),
-        cut_at: None,
-        met_opening_at: None,
-        woken: false,
-        is_short: false,
+        machine: FetchMachine::new(cx.core.now(), wait, is_consumer),
     };
     // With a session, each pass takes its partitions from the session.
     if !matches!(reader, Reader::Session(_)) {
@@ -298,11 +213,6 @@ fn reply_empty(cx: &mut Context<'_>, to: ReplyTo, error: ErrorCode, session: i32
     let isolation = Isolation::Uncommitted;
     let reply = fetch::reply(to, error, session, isolation, &[], Vec::new(), cx.world);
     cx.reply(to, reply);
-}
-
-/// How long a fetch rests after a pass over `count` partitions.
-fn rest_after(count: usize) -> Duration {
-    if count > PARTITIONS_AT_ONCE { REST_PER_PARTITION * count as u32 } else { Duration::ZERO }
 }
 
 /// The most bytes that a planned disk read can return, given the limit `bytes_max`.
@@ -328,18 +238,14 @@ fn group(names: impl Iterator<Item = Arc<TopicName>>) -> Groups {
 /// The fetches in progress on one shard.
 #[derive(Default)]
 pub struct Fetches {
-    /// The parts of a fetch are the disk reads and other shards of its current pass.
-    pending: Gathers<FetchKey, PendingFetch>,
+    pending: Slab<FetchKey, PendingFetch>,
+    queues: FetchQueues,
     /// The connections whose last fetch was cut short.
     slow: FxHashSet<ConnId>,
     /// When each connection last got an answer about records that are only in the bucket.
     bucket_readers: FxHashMap<ConnId, Instant>,
     /// The fetch of each connection that has one.
     by_connection: FxHashMap<ConnId, FetchKey>,
-    /// When fetches make their next pass at the latest.
-    deadlines: BTreeSet<(Instant, FetchKey)>,
-    /// The fetches that have more to read, and make their next pass at the end of this turn.
-    woken: BTreeSet<FetchKey>,
     /// The end of the [`NEW_LEADER_PERIOD`].
     is_new_leader_until: Option<Instant>,
     sessions: Sessions,
@@ -362,7 +268,10 @@ impl Fetches {
     /// The earliest time by which a consumer that is still waiting has asked for its response.
     pub fn oldest_deadline(&self) -> Option<Instant> {
         let waiting = self.by_connection.values().filter_map(|key| self.pending.get(*key));
-        waiting.filter(|it| it.isolation != Isolation::Replica).map(|it| it.deadline).min()
+        waiting
+            .filter(|it| it.isolation != Isolation::Replica)
+            .map(|it| it.machine.deadline())
+            .min()
     }
 
     /// Begins a client's fetch.
@@ -396,13 +305,11 @@ impl Fetches {
             let session = if let Reader::Session(_) = reader { view.session_id() } else { 0 };
             return reply_empty(cx, to, ErrorCode::None, session);
         };
-        let mut pending = plan(cx, to, view, reader, claimant);
-        let now = cx.core.now();
+        let is_new_leader = self.is_new_leader_until > Some(cx.core.now());
+        let follower_wait_max = if is_new_leader { NEW_LEADER_WAIT_MAX } else { FETCH_WAIT_MAX };
+        let mut pending = plan(cx, to, view, reader, claimant, follower_wait_max);
         pending.bytes_max = pending.bytes_max.min(bytes_granted);
         pending.bytes_min = pending.bytes_min.min(bytes_granted);
-        if pending.isolation == Isolation::Replica && self.is_new_leader_until > Some(now) {
-            pending.deadline = pending.deadline.min(now + NEW_LEADER_WAIT_MAX);
-        }
         let key = self.pending.insert(pending);
         if let Reader::Session(session) = reader
             && let Some(session) = self.sessions.get_mut(session)
@@ -418,22 +325,31 @@ impl Fetches {
         self.pending.get(key).is_some()
     }
 
-    /// When [`Fetches::timer`] has something to do.
-    pub fn deadline(&self) -> Option<Instant> {
-        let next_pass = self.deadlines.first().map(|(at, _)| *at);
-        [next_pass, self.pending.due_at(), self.parked.due_at()].into_iter().flatten().min()
+    fn keys_where(&self, filter: impl Fn(&PendingFetch) -> bool) -> Vec<FetchKey> {
+        self.pending.iter().filter(|(_, pending)| filter(pending)).map(|(key, _)| key).collect()
     }
 
-    /// Runs the passes that are due.
+    fn remove(&mut self, key: FetchKey) -> Option<PendingFetch> {
+        let pending = self.pending.remove(key)?;
+        self.queues.remove(key, &pending.machine);
+        Some(pending)
+    }
+
+    /// When [`Fetches::timer`] has something to do.
+    pub fn deadline(&self) -> Option<Instant> {
+        let timer = self.queues.timers.first().map(|(at, _)| *at);
+        timer.into_iter().chain(self.parked.due_at()).min()
+    }
+
+    /// Begins the passes that are due, and ends those that are overdue.
     pub fn timer(&mut self, cx: &mut Context<'_>) {
-        while let Some(&(at, key)) = self.deadlines.first()
+        while let Some(&(at, key)) = self.queues.timers.first()
             && at <= cx.core.now()
         {
-            self.deadlines.pop_first();
-            self.resume_fetch(cx, key);
-        }
-        for key in self.pending.overdue(cx.core.now()) {
-            self.cut_short(cx, key);
+            match self.pending[key].machine.pass() {
+                Some(_) => self.cut_short(cx, key),
+                None => self.fetch_pass(cx, key),
+            }
         }
         for key in self.parked.overdue(cx.core.now()) {
             self.unpark(cx, key);
@@ -442,27 +358,26 @@ impl Fetches {
 
     /// Answers a fetch whose pass is still open at its deadline. A partition whose disk read is
     /// open gets no records. Other shards cut their own parts short. If one of them does not answer
-    /// within [`SHARD_WAIT_MAX`], its partitions get REPLICA_NOT_AVAILABLE.
+    /// in time either, its partitions get REPLICA_NOT_AVAILABLE.
     ///
     /// The open reads no longer serve this fetch. So that a consumer still makes progress on a disk
     /// that is always this slow, the next fetch of the connection waits for [`PARTS_WAIT_MAX`].
     fn cut_short(&mut self, cx: &mut Context<'_>, key: FetchKey) {
         let Some(pending) = self.pending.get_mut(key) else { return };
-        let now = cx.core.now();
-        let lacks_shard =
-            pending.results.iter().any(|it| it.error == ErrorCode::ReplicaNotAvailable);
-        if lacks_shard && pending.cut_at.is_some_and(|at| now < at + SHARD_WAIT_MAX) {
-            return self.pending.set_deadline(key, now + BACKOFF);
-        }
         // These entries may have records whose list of aborted transactions is still missing.
         for at in pending.reading.keys() {
             pending.results[*at].clear();
         }
-        match pending.origin {
-            Origin::Shard { shard, request, pass, session } => {
+        self.respond(cx, key);
+    }
+
+    fn respond(&mut self, cx: &mut Context<'_>, key: FetchKey) {
+        match self.pending[key].origin {
+            Origin::Client(to) => self.answer_fetch(cx, key, to),
+            Origin::Shard { shard, request, pass, session, .. } => {
                 self.answer_shard(cx, key, shard, request, pass, session)
             }
-            Origin::Client(_) | Origin::Share(_) => self.answer_fetch(cx, key),
+            Origin::Share(share) => self.answer_share(cx, key, share),
         }
     }
 
@@ -471,7 +386,7 @@ impl Fetches {
         for key in self.parked.keys_where(|_| true) {
             self.unpark(cx, key);
         }
-        for key in self.pending.keys_where(|_| true) {
+        for key in self.keys_where(|_| true) {
             self.resume_fetch(cx, key);
         }
     }
@@ -480,7 +395,7 @@ impl Fetches {
     /// so that they can ask for the new partition; see [`NEW_LEADER_WAIT_MAX`].
     pub fn expect_new_partitions(&mut self, cx: &mut Context<'_>) {
         self.is_new_leader_until = Some(cx.core.now() + NEW_LEADER_PERIOD);
-        for key in self.pending.keys_where(|pending| pending.isolation == Isolation::Replica) {
+        for key in self.keys_where(|pending| pending.isolation == Isolation::Replica) {
             self.hurry_fetch(cx, key);
         }
     }
@@ -488,7 +403,14 @@ impl Fetches {
     /// The ACLs have changed. Has all waiting fetches and idle partitions of sessions judged anew.
     pub fn rights_changed(&mut self, cx: &mut Context<'_>) {
         self.sessions.activate_all();
-        for key in self.pending.keys_where(|pending| pending.claimant.is_some()) {
+        for key in self.keys_where(|pending| pending.claimant.is_some()) {
+            self.wake_fetch(cx, key);
+        }
+    }
+
+    /// A log may have opened, failed or lost its leadership. Wakes the fetches that wait for one.
+    pub fn logs_changed(&mut self, cx: &mut Context<'_>) {
+        for key in std::mem::take(&mut self.queues.awaiting_log) {
             self.wake_fetch(cx, key);
         }
     }
@@ -526,8 +448,6 @@ impl Fetches {
             claimant.refuse_forbidden(cx.world, &pending.topics, &mut pending.fetches);
         }
         pending.pass = pending.pass.wrapping_add(1);
-        pending.woken = false;
-        pending.is_short = false;
         let pass = pending.pass;
         let fetches = std::mem::take(&mut pending.fetches);
         if pending.isolation == Isolation::Replica {
@@ -538,23 +458,27 @@ impl Fetches {
         let Pass { results, colds, remote } =
             self.read_fetches(cx, &fetches, bytes_max, whole, requester, isolation);
         let Some(pending) = self.pending.get_mut(key) else { return };
-        pending.rests_until = cx.core.now() + rest_after(fetches.len());
+        let now = cx.core.now();
+        let is_complete = colds.is_empty() && remote.shards() == 0;
+        let timeout_at = match pending.origin {
+            _ if is_complete => None,
+            Origin::Client(to) => {
+                let wait =
+                    if self.slow.contains(&to.conn) { PARTS_WAIT_MAX } else { PASS_WAIT_MIN };
+                Some(pending.machine.deadline().max(now + wait))
+            }
+            Origin::Shard { timeout_at, .. } => timeout_at,
+            Origin::Share(_) => None,
+        };
+        self.queues.apply(key, &mut pending.machine, |machine| {
+            machine.begin_pass(now, fetches.len(), remote.shards(), timeout_at)
+        });
         pending.fetches = fetches;
         pending.results = results;
-        if colds.is_empty() && remote.shards() == 0 {
-            pending.cut_at.take_if(|_| matches!(pending.origin, Origin::Client(_)));
-            return self.fetch_pass_done(cx, key);
-        }
         pending.reading.extend(colds.iter().map(|it| (it.at, None)));
-        if let Origin::Client(to) = pending.origin {
-            let wait = if self.slow.contains(&to.conn) { PARTS_WAIT_MAX } else { PASS_WAIT_MIN };
-            pending.cut_at = Some(pending.deadline.max(cx.core.now() + wait));
+        if is_complete {
+            return self.end_pass_if_complete(cx, key);
         }
-        let cut_at = pending.cut_at;
-        if let Some(at) = cut_at {
-            self.pending.set_deadline(key, at);
-        }
-        self.pending.add_parts(key, colds.len() + remote.shards());
         let session = match reader {
             Reader::Session(session) => Some(session),
             _ => None,
@@ -563,7 +487,7 @@ impl Fetches {
             let part = FetchPart {
                 request: key,
                 pass,
-                cut_at,
+                timeout_at,
                 bytes_max,
                 requester,
                 isolation,
@@ -739,8 +663,7 @@ impl Fetches {
             return;
         };
         let step = match pending.reading.get_mut(&at).and_then(Option::take) {
-            // On a slow disk, the pass must end before it is cut short.
-            Some(read) => read.advance(cx, slices, pending.rests_until + PASS_WAIT_MIN / 2),
+            Some(read) => read.advance(cx, slices, pending.machine.last_read_at()),
             None => Step::Done(slices),
         };
         match step {
@@ -750,7 +673,9 @@ impl Fetches {
             }
             Step::Done(Ok(slices)) => {
                 // No memory to read into, or the log has changed.
-                pending.is_short |= slices.is_empty();
+                if slices.is_empty() {
+                    pending.machine.read_lacked_memory();
+                }
                 pending.results[at].slices = slices;
                 return self.search_aborted(cx, entry_ref);
             }
@@ -765,74 +690,34 @@ impl Fetches {
     fn entry_read(&mut self, cx: &mut Context<'_>, request: FetchKey, at: usize) {
         let Some(pending) = self.pending.get_mut(request) else { return };
         pending.reading.remove(&at);
-        if self.pending.part_done(request) {
-            self.fetch_pass_done(cx, request);
-        }
+        self.end_pass_if_complete(cx, request);
     }
 
-    /// Everything was read once: answer, or wait for more.
-    fn fetch_pass_done(&mut self, cx: &mut Context<'_>, key: FetchKey) {
+    /// If everything was read once: responds, or waits for more.
+    fn end_pass_if_complete(&mut self, cx: &mut Context<'_>, key: FetchKey) {
+        let pending = &self.pending[key];
+        if !pending.reading.is_empty() || pending.machine.pass().is_none_or(|it| it.open_shards > 0)
+        {
+            return;
+        }
+        if cx.world.stopping {
+            return self.respond(cx, key);
+        }
         let now = cx.core.now();
-        if let Some(pending) = self.pending.get_mut(key)
-            && pending.waits_for_log(cx)
-        {
-            pending.results.iter_mut().for_each(Fetched::clear);
-            self.deadlines.insert((pending.rests_until.max(now + BACKOFF), key));
-            return;
+        let summary = self.summarize(cx, key);
+        let pending = &mut self.pending[key];
+        match self.queues.apply(key, &mut pending.machine, |it| it.after_pass(now, summary)) {
+            AfterPass::Respond => return self.respond(cx, key),
+            AfterPass::Watch => match pending.reader {
+                Reader::Session(session) => self.watch_session(cx, key, session),
+                Reader::Sessionless | Reader::New { .. } => {
+                    self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, true)
+                }
+            },
+            AfterPass::Retry => {}
         }
-        let Some(pending) = self.pending.get(key) else { return };
-        if pending.is_short
-            && now < pending.memory_deadline()
-            && !cx.world.stopping
-            && pending.results.iter().all(|result| !result.is_urgent() && result.bytes() == 0)
-        {
-            // An empty response would only make the client retry immediately.
-            let again = pending.rests_until.max(now + BACKOFF);
-            self.deadlines.insert((pending.memory_deadline().min(again), key));
-            return;
-        }
-        if let Origin::Shard { shard, request, pass, session } = pending.origin {
-            return self.answer_shard(cx, key, shard, request, pass, session);
-        }
-        if let Origin::Share(share) = pending.origin {
-            return self.answer_share(cx, key, share);
-        }
-        let has_session = match pending.reader {
-            Reader::Session(session) => self.sessions.get(session).is_some(),
-            _ => false,
-        };
-        let is_empty = pending.fetches.is_empty() && !has_session;
-        let bucket_wait = self.bucket_wait(pending, now);
-        if is_empty || cx.world.stopping || (bucket_wait.is_none() && pending.is_enough(now)) {
-            return self.answer_fetch(cx, key);
-        }
-        self.deadlines.extend(bucket_wait.map(|until| (until, key)));
-        let deadline = pending.deadline;
-        let rests_until = pending.rests_until;
-        // Too little data is discarded and read again later, so that a waiting fetch holds no
-        // memory.
-        let moved = pending.woken
-            || pending
-                .fetches
-                .iter()
-                .zip(&pending.results)
-                .any(|((_, place), result)| !self.is_as_seen(cx, *place, result));
-        if moved && rests_until <= cx.core.now() {
-            return self.fetch_pass(cx, key);
-        }
-        if moved {
-            self.deadlines.insert((rests_until, key));
-        }
-        match pending.reader {
-            Reader::Session(session) => self.watch_session(cx, key, session),
-            _ => self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, true),
-        }
-        self.deadlines.insert((deadline, key));
-        if let Some(pending) = self.pending.get_mut(key) {
-            for result in &mut pending.results {
-                result.clear();
-            }
-        }
+        // The next pass reads the records again, so that a waiting fetch holds no memory.
+        self.pending[key].results.iter_mut().for_each(Fetched::clear);
     }
 
     /// What [`Fetched::marks`] would be now.
@@ -855,43 +740,34 @@ impl Fetches {
 
     /// A watched partition has more. The fetch reads it in [`Fetches::run_woken`].
     pub fn wake_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
-        let is_waiting = self.pending.is_complete(key);
-        let Some(pending) = self.pending.get_mut(key) else { return };
-        pending.woken = true;
-        if is_waiting && pending.rests_until > cx.core.now() {
-            // The fetch is pausing, so schedule its next pass. A leftover entry is harmless.
-            self.deadlines.insert((pending.rests_until, key));
-        } else if is_waiting {
-            self.woken.insert(key);
+        if let Some(pending) = self.pending.get_mut(key) {
+            self.queues.apply(key, &mut pending.machine, |it| it.wake(cx.core.now()));
         }
     }
 
     /// Whether [`Fetches::run_woken`] has something to do.
     pub fn has_woken(&self) -> bool {
-        !self.woken.is_empty()
+        !self.queues.ready.is_empty()
     }
 
     /// Runs one pass of each fetch that was woken.
     pub fn run_woken(&mut self, cx: &mut Context<'_>) {
-        for key in std::mem::take(&mut self.woken) {
+        for key in std::mem::take(&mut self.queues.ready) {
             self.resume_fetch(cx, key);
         }
     }
 
     /// Runs a pass of a waiting fetch. Does nothing if a pass is already in progress.
     fn resume_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
-        if self.pending.is_complete(key) {
+        if self.pending.get(key).is_some_and(|it| it.machine.pass().is_none()) {
             self.fetch_pass(cx, key);
         }
     }
 
     /// Answers a waiting fetch early, with what there is.
     fn hurry_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
-        let now = cx.core.now();
         let Some(pending) = self.pending.get_mut(key) else { return };
-        self.deadlines.remove(&(pending.deadline, key));
-        pending.deadline = now;
-        pending.memory_grace = Duration::ZERO;
+        pending.machine.hurry(cx.core.now());
         self.resume_fetch(cx, key);
     }
 
@@ -903,31 +779,26 @@ impl Fetches {
         let Some(key) = self.by_connection.remove(&conn) else { return };
         self.leave_session(key);
         self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, false);
-        if let Some(pending) = self.pending.remove(key) {
-            self.deadlines.remove(&(pending.deadline, key));
-        }
+        self.remove(key);
     }
 
     /// Answers a client's fetch, unless its records have to wait for room.
-    fn answer_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey) {
+    fn answer_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey, to: ReplyTo) {
         let Some(pending) = self.pending.get_mut(key) else { return };
-        let Origin::Client(to) = pending.origin else { return };
         let now = cx.core.now();
         if let Err(bytes) = pending.fit(cx, to.conn)
-            && now < pending.memory_deadline()
             && !cx.world.stopping
         {
-            let rereading = Duration::from_millis((bytes / REREAD_BYTES_PER_MS) as u64);
-            pending.rests_until = now + BACKOFF + rereading;
-            self.deadlines.insert((pending.memory_deadline().min(pending.rests_until), key));
-            return;
+            let event = |machine: &mut FetchMachine| machine.response_lacked_memory(now, bytes);
+            if self.queues.apply(key, &mut pending.machine, event) == AfterPass::Retry {
+                return;
+            }
         }
         self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, false);
-        let Some(mut pending) = self.pending.remove(key) else { return };
-        self.deadlines.remove(&(pending.deadline, key));
+        let Some(mut pending) = self.remove(key) else { return };
         let results = std::mem::take(&mut pending.results);
         self.by_connection.remove(&to.conn);
-        if pending.cut_at.is_some_and(|at| at <= now) {
+        if pending.machine.pass().is_some_and(|pass| pass.is_late(now)) {
             self.slow.insert(to.conn);
         } else {
             self.slow.remove(&to.conn);
@@ -954,18 +825,26 @@ impl Fetches {
 
     /// Another shard's fetch wants these partitions of this shard.
     pub fn serve_shard(&mut self, cx: &mut Context<'_>, shard: ShardId, part: FetchPart) {
-        let FetchPart { request, pass, cut_at, bytes_max, requester, isolation, session, fetches } =
-            part;
+        let FetchPart {
+            request,
+            pass,
+            timeout_at,
+            bytes_max,
+            requester,
+            isolation,
+            session,
+            fetches,
+        } = part;
         let place = |fetch: &PartitionFetch| {
             let topic =
                 cx.world.topics.with_id(fetch.from.topic).ok_or(ErrorCode::UnknownTopicId)?;
             topic.place(fetch.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)?.if_owned()
         };
         let places: Vec<_> = fetches.iter().map(place).collect();
-        let origin = Origin::Shard { shard, request, pass, session };
+        let origin = Origin::Shard { shard, request, pass, session, timeout_at };
         let fetches = fetches.into_iter().zip(places).collect();
         let pending = PendingFetch::part(cx, origin, requester, isolation, fetches, bytes_max);
-        let key = self.pending.insert(PendingFetch { cut_at, ..pending });
+        let key = self.pending.insert(pending);
         self.fetch_pass(cx, key);
     }
 
@@ -995,9 +874,9 @@ impl Fetches {
             None => self.watch_all(cx, key, Watcher { shard, request }, true),
             Some(session) => self.watch_places(cx, key, shard, session),
         }
-        let Some(pending) = self.pending.remove(key) else { return };
-        let PendingFetch { results, is_short, .. } = pending;
-        cx.post(shard, Message::Fetched { request, pass, results, is_short });
+        let Some(PendingFetch { results, machine, .. }) = self.remove(key) else { return };
+        let lacks_memory = machine.pass().is_some_and(|pass| pass.lacks_memory);
+        cx.post(shard, Message::Fetched { request, pass, results, lacks_memory });
         match session {
             _ if moved.is_empty() => {}
             None => cx.post(shard, Message::Wake { request }),
@@ -1030,18 +909,19 @@ impl Fetches {
         request: FetchKey,
         pass: u32,
         results: Vec<Fetched>,
-        is_short: bool,
+        lacks_memory: bool,
     ) {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
-        pending.is_short |= is_short;
+        if lacks_memory {
+            pending.machine.read_lacked_memory();
+        }
         for result in results {
             let entry = result.entry as usize;
             pending.results[entry] = result;
         }
-        if self.pending.part_done(request) {
-            self.fetch_pass_done(cx, request);
-        }
+        self.queues.apply(request, &mut pending.machine, FetchMachine::shard_responded);
+        self.end_pass_if_complete(cx, request);
     }
 }

@@ -46,6 +46,8 @@ const WORK: &[Work] = &[
     each_tick(|cx, shard| shard.parts.shares.partitions.tick(cx)),
     each_tick(|_, shard| shard.parts.shares.post.tick()),
     each_tick(|cx, shard| shard.parts.fetches.count_sessions(cx)),
+    // No event reports a log that has failed to open.
+    each_tick(|cx, shard| shard.parts.fetches.logs_changed(cx)),
     each_tick(|cx, shard| shard.parts.partition_calls.tick(cx, &mut shard.parts.coordinators)),
     each_tick(|cx, shard| shard.parts.replication.lag_checks.tick(cx)),
     each_tick(|cx, _| upkeep::report_high_watermarks(cx)),

@@ -1,40 +1,93 @@
-//! Helps to decide whether a fetch has enough data to be answered (rules 45 and 46 of
-//! `wire/PROTOCOL.md`).
+//! Sums up what a pass has found, above all whether that is enough for a response (rules 45 and 46
+//! of `wire/PROTOCOL.md`).
 
 use std::time::{Duration, Instant};
 
 use ringlog_api::fetch::{Fetched, PartitionFetch, Tiered};
 use ringlog_metadata::Isolation;
+use ringlog_partition::slab::FetchKey;
 use ringlog_partition::tier::read_cache::EXPECTED_MS;
+use ringlog_partition::topics::Place;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::end_offset;
 
-use super::{Fetches, Origin, PASS_WAIT_MIN, PendingFetch};
+use super::state::{MissedLogs, PassSummary};
+use super::{Fetches, Origin, PendingFetch, Reader};
+use crate::context::Context;
+use crate::requests::opening;
 
 impl Fetches {
-    /// Until when a fetch waits for the bucket even if it has other records. Only a slow consumer
+    /// What the complete pass of the fetch `key` has found.
+    pub(super) fn summarize(&mut self, cx: &Context<'_>, key: FetchKey) -> PassSummary {
+        let missed_logs = self.pending[key].find_missed_logs(cx);
+        let pending = &self.pending[key];
+        let has_session =
+            matches!(pending.reader, Reader::Session(it) if self.sessions.get(it).is_some());
+        let is_enough = (pending.fetches.is_empty() && !has_session) || pending.is_enough();
+        let awaits_bucket = self.awaits_bucket(pending);
+        let mut entries = pending.fetches.iter().zip(&pending.results);
+        // Only a fetch that may wait needs this look at all its logs.
+        let is_stale = (awaits_bucket || !is_enough)
+            && entries.any(|((_, place), result)| !self.is_as_seen(cx, *place, result));
+        let has_content = pending.results.iter().any(|it| it.is_urgent() || it.bytes() > 0);
+        PassSummary { missed_logs, has_content, is_enough, awaits_bucket, is_stale }
+    }
+
+    /// Whether a fetch waits for the bucket even if it has other records. Only a slow consumer
     /// waits, because the cache may evict the download before that consumer's next fetch.
-    pub(super) fn bucket_wait(&self, pending: &PendingFetch, now: Instant) -> Option<Instant> {
-        let Origin::Client(to) = pending.origin else { return None };
+    fn awaits_bucket(&self, pending: &PendingFetch) -> bool {
+        let Origin::Client(to) = pending.origin else { return false };
         let is_due =
             |it: &Fetched| it.is_urgent() || (it.tiered == Tiered::Bucket && it.bytes() > 0);
-        let is_recent =
-            |at: &Instant| pending.began < *at + Duration::from_millis(EXPECTED_MS as u64);
-        let waits = pending.results.iter().any(|it| it.tiered == Tiered::Awaited)
+        let began_at = pending.machine.began_at();
+        let is_recent = |at: &Instant| began_at < *at + Duration::from_millis(EXPECTED_MS as u64);
+        pending.results.iter().any(|it| it.tiered == Tiered::Awaited)
             && pending.isolation != Isolation::Replica
             && !pending.results.iter().any(is_due)
-            && !self.bucket_readers.get(&to.conn).is_some_and(is_recent);
-        waits.then(|| pending.deadline.min(pending.began + PASS_WAIT_MIN)).filter(|at| now < *at)
+            && !self.bucket_readers.get(&to.conn).is_some_and(is_recent)
+    }
+}
+
+impl PendingFetch {
+    /// Looks up the leaders' logs again that were being [opened](opening) during the pass.
+    fn find_missed_logs(&mut self, cx: &Context<'_>) -> MissedLogs {
+        let mut missed = MissedLogs::None;
+        for ((fetch, place), result) in self.fetches.iter_mut().zip(&self.results) {
+            if result.error == ErrorCode::NotLeaderOrFollower
+                && opening::refresh_place(cx, fetch.from, place)
+            {
+                let is_opening = *place == Ok(Place::Opening);
+                missed =
+                    missed.max(if is_opening { MissedLogs::Opening } else { MissedLogs::Open });
+            }
+        }
+        // Producers of other partitions wait for a follower's fetch.
+        let is_of_consumer =
+            self.isolation != Isolation::Replica && !matches!(self.origin, Origin::Share(_));
+        if is_of_consumer { missed } else { MissedLogs::None }
+    }
+
+    /// Whether the results are enough for a response. The cheap checks come first.
+    fn is_enough(&self) -> bool {
+        let bytes: usize = self.results.iter().map(Fetched::bytes).sum();
+        if bytes >= self.bytes_min || self.results.iter().any(Fetched::is_urgent) {
+            return true;
+        }
+        if self.isolation == Isolation::Replica {
+            // Bytes that a throttle holds back do not count towards `min_bytes`.
+            return false;
+        }
+        let counted = self.fetches.iter().zip(&self.results);
+        let bytes: usize =
+            counted.map(|((fetch, _), it)| bytes_available(fetch, it, self.isolation)).sum();
+        bytes >= self.bytes_min
     }
 }
 
 /// The bytes of a partition that count towards `min_bytes`: those available, up to its limit. This
 /// can exceed `fetched`, which holds only whole batches, so a consumer never waits for bytes that
 /// would not fit.
-pub(super) fn bytes_available(
-    fetch: &PartitionFetch,
-    fetched: &Fetched,
-    isolation: Isolation,
-) -> usize {
+fn bytes_available(fetch: &PartitionFetch, fetched: &Fetched, isolation: Isolation) -> usize {
     let bytes = fetched.bytes();
     let upto = end_of(fetched).unwrap_or(fetch.offset);
     let is_readable = fetched.error.is_none() && fetched.tiered != Tiered::Awaited;

@@ -229,8 +229,9 @@ impl Fetches {
     ) -> (Groups, Vec<Fetched>, i32) {
         let mut told = Vec::new();
         let mut names = Vec::new();
+        let is_stale = pending.machine.pass().is_some_and(|pass| pass.is_stale);
         for ((ask, place), fetched) in pending.fetches.iter().zip(results) {
-            let is_as_seen = !pending.woken && self.is_as_seen(cx, *place, &fetched);
+            let is_as_seen = !is_stale && self.is_as_seen(cx, *place, &fetched);
             let seen = seen(&fetched);
             let Some(session) = self.sessions.get_mut(key) else { continue };
             let Some(entry) = session.entry(ask.place) else { continue };

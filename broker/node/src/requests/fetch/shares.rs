@@ -65,7 +65,7 @@ impl Fetches {
         key: FetchKey,
         share: SharePartitionKey,
     ) {
-        if let Some(PendingFetch { fetches, mut results, .. }) = self.pending.remove(key) {
+        if let Some(PendingFetch { fetches, mut results, .. }) = self.remove(key) {
             cx.emit(ShareEvent::Read(share, fetches[0].0.offset, Box::new(results.remove(0))));
         }
     }
