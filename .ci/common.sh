@@ -88,9 +88,6 @@ has_new_go() { (cd broker/tests/clients/go && go list -m >/dev/null 2>&1); }
 install_go_and_node() {
     need nodejs node --version
     need npm npm --version
-    # The Rust client builds librdkafka with TLS.
-    need libssl-dev test -e /usr/include/openssl/ssl.h
-    need pkg-config pkg-config --version
     command -v go >/dev/null || missing+=(golang-go)
     install_missing
     has_new_go || export GOTOOLCHAIN=auto

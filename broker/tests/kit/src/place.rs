@@ -88,17 +88,6 @@ impl Place {
         process::output_of(command.args(["--target-dir", "target", "--bin", "ringlog"]))?;
         Ok(clone.join("target/release/ringlog"))
     }
-
-    /// Builds the librdkafka client, which is no member of the workspace, and returns its path.
-    pub fn build_rdkafka_client(&self) -> Result<PathBuf, Failure> {
-        let folder = self.root.join("broker/tests/clients/rdkafka");
-        let target = folder.join("target");
-        let mut command = cargo(&folder);
-        command.args(["build", "--quiet", "--release", "--locked"]);
-        command.arg("--target-dir").arg(&target);
-        process::output_of(&mut command)?;
-        Ok(target.join("release/client-rdkafka"))
-    }
 }
 
 /// A command that runs Cargo in `folder`.

@@ -158,9 +158,8 @@ type Made = Result<(String, Vec<String>), Failure>;
 type Make = fn(&Installer<'_>) -> Made;
 
 /// The clients in the order of reports.
-const MAKERS: [(&str, Make); 10] = [
+const MAKERS: [(&str, Make); 9] = [
     ("kcat", |_| Ok((kcat_version()?, Vec::new()))),
-    ("rdkafka", |installer| installer.rdkafka()),
     ("confluent-kafka", |installer| installer.python("confluent-kafka", "confluent.py")),
     ("kafka-python", |installer| installer.python("kafka-python", "kafka_python.py")),
     ("aiokafka", |installer| installer.python("aiokafka", "aiokafka_client.py")),
@@ -238,14 +237,6 @@ impl<'a> Installer<'a> {
         let python = folder.join("bin/python").display().to_string();
         // Without -B every run would leave compiled files among the sources.
         Ok((version, vec![python, "-B".into(), sources.join(script).display().to_string()]))
-    }
-
-    /// The librdkafka client is built outside the workspace. Cargo does its own caching.
-    fn rdkafka(&self) -> Made {
-        let program = self.place.build_rdkafka_client()?.display().to_string();
-        let lock = self.sources.join("rdkafka/Cargo.lock");
-        let version = version_after(&lock, "name = \"rdkafka\"\nversion = \"")?;
-        Ok((version, vec![program]))
     }
 
     /// Builds a Go client. The Go clients are in one module and share the package `scenario`.
