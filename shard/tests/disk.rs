@@ -28,6 +28,7 @@ fn fill(number: u64) -> Vec<u8> {
 /// A service that allocates a file, submits all writes at once and syncs. It then reads everything
 /// back, reads past the end, and tries a write that must fail.
 struct Writer {
+    wants_glommio: bool,
     path: PathBuf,
     file: Option<File>,
     read_only: Option<File>,
@@ -137,7 +138,11 @@ impl Service for Writer {
 
     fn timer(&mut self, _: &mut Core<()>) {}
 
-    fn turn_end(&mut self, _: &mut Core<()>) {}
+    fn turn_end(&mut self, _: &mut Core<()>) {
+        if self.wants_glommio {
+            crate::assert_in_glommio();
+        }
+    }
 }
 
 fn round_trip(backend: Backend, name: &str, change: impl FnOnce(&mut ShardConfig)) {
@@ -146,9 +151,11 @@ fn round_trip(backend: Backend, name: &str, change: impl FnOnce(&mut ShardConfig
     let mut config = ShardConfig { memory: 4 << 20, host: Host::Bare, ..ShardConfig::default() };
     config.backend = Some(backend);
     change(&mut config);
+    let wants_glommio = crate::wants_glommio(&config);
     let (done, ended) = channel();
     let path = dir.path("log");
     let make = move |_| Writer {
+        wants_glommio,
         path: path.clone(),
         file: None,
         read_only: None,
@@ -186,5 +193,5 @@ fn what_is_written_is_read_on_the_glommio_host(backend: Backend) {
 on_each_backend!(
     what_is_written_is_read,
     what_is_written_is_read_with_a_short_queue_and_unregistered_memory,
-    what_is_written_is_read_on_the_glommio_host,
 );
+on_glommio!(what_is_written_is_read_on_the_glommio_host);

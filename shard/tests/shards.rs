@@ -31,6 +31,7 @@ enum Report {
 }
 
 struct Player {
+    wants_glommio: bool,
     report: Sender<Report>,
     left: u32,
     pause: Duration,
@@ -143,7 +144,11 @@ impl Service for Player {
         }
     }
 
-    fn turn_end(&mut self, _: &mut Core<Message>) {}
+    fn turn_end(&mut self, _: &mut Core<Message>) {
+        if self.wants_glommio {
+            crate::assert_in_glommio();
+        }
+    }
 }
 
 type Running = (ringlog_shard::Handle<Message>, std::sync::mpsc::Receiver<Report>);
@@ -153,8 +158,10 @@ fn start(backend: Backend, change: impl FnOnce(&mut ShardConfig)) -> Running {
         ShardConfig { shards: 2, memory: 1 << 20, host: Host::Bare, ..ShardConfig::default() };
     config.backend = Some(backend);
     change(&mut config);
+    let wants_glommio = crate::wants_glommio(&config);
     let (report, reports) = channel();
     let make = move |_| Player {
+        wants_glommio,
         report: report.clone(),
         left: 0,
         pause: Duration::ZERO,
@@ -318,7 +325,6 @@ on_each_backend!(
     idle_shards_cost_nothing,
     ping_pong,
     ping_pong_between_sleepers,
-    ping_pong_on_the_glommio_host,
     a_full_lane_answers_and_loses_nothing,
     blocking_jobs_run_in_order_and_answer,
     unordered_jobs_run_beside_each_other,
@@ -326,3 +332,4 @@ on_each_backend!(
     coalescing_delays_messages,
     coalescing_does_not_delay_timers,
 );
+on_glommio!(ping_pong_on_the_glommio_host);

@@ -45,6 +45,7 @@ struct Counts {
 }
 
 struct Echo {
+    wants_glommio: bool,
     counts: Arc<Counts>,
     bulk: Option<Slice>,
     paused: Vec<(ConnId, Instant)>,
@@ -160,6 +161,9 @@ impl Service for Echo {
     }
 
     fn turn_end(&mut self, core: &mut Core<()>) {
+        if self.wants_glommio {
+            crate::assert_in_glommio();
+        }
         self.counts.pool_bytes.store(core.pool().used_bytes(), Ordering::Relaxed);
         *self.counts.sent.lock().unwrap() = core.stats().sent;
     }
@@ -178,10 +182,16 @@ fn serve(
     };
     config.backend = Some(backend);
     change(&mut config);
+    let wants_glommio = crate::wants_glommio(&config);
     let counts = Arc::new(Counts::default());
     let shared = counts.clone();
-    let make =
-        move |_| Echo { counts: shared.clone(), bulk: None, paused: Vec::new(), live: Vec::new() };
+    let make = move |_| Echo {
+        wants_glommio,
+        counts: shared.clone(),
+        bulk: None,
+        paused: Vec::new(),
+        live: Vec::new(),
+    };
     let handle = run(config, make).unwrap();
     let addr = handle.local_addrs()[0];
     (handle, counts, addr)
@@ -552,15 +562,19 @@ fn a_shared_port_is_not_shared_with_another_program(backend: Backend) {
 fn assert_in_use(addr: SocketAddr) {
     let listeners = vec![addr];
     let config = ShardConfig { listeners, host: Host::Bare, ..ShardConfig::default() };
-    let make =
-        |_| Echo { counts: Arc::default(), bulk: None, paused: Vec::new(), live: Vec::new() };
+    let make = |_| Echo {
+        wants_glommio: false,
+        counts: Arc::default(),
+        bulk: None,
+        paused: Vec::new(),
+        live: Vec::new(),
+    };
     let Err(error) = run(config, make) else { panic!("two listeners on one address") };
     assert!(error.to_string().contains("cannot listen on 127.0.0.1"), "{error}");
 }
 
 on_each_backend!(
     bytes_come_back_on_the_bare_host,
-    bytes_come_back_on_the_glommio_host,
     closing_sends_what_was_queued_before,
     copied_and_referenced_output_keeps_its_order,
     zero_copy_output_keeps_its_order,
@@ -572,7 +586,7 @@ on_each_backend!(
     connections_beyond_the_limit_are_closed,
     two_thousand_connections,
     starved_connections_go_on_in_rotation,
-    many_connections_on_the_glommio_host,
     an_address_in_use_is_a_clear_error,
     a_shared_port_is_not_shared_with_another_program,
 );
+on_glommio!(bytes_come_back_on_the_glommio_host, many_connections_on_the_glommio_host);
