@@ -2,11 +2,10 @@
 //! processes, and must give the same verdict without changing anything.
 
 use std::fs;
-use std::process::Command;
 
 use ringlog_testkit::process::everything_of;
 
-use crate::common::cli::program;
+use crate::common::cli::{clean_command, program};
 use crate::common::{Broker, Dir};
 
 const META: (&str, &str) = (
@@ -28,7 +27,7 @@ fn write(dir: &Dir, files: &[(&str, &str)]) {
 
 /// Runs `ringlog`. Returns whether it succeeded, and its standard output and standard error.
 fn run(command: Option<&str>, dir: &Dir, flags: &str) -> (bool, String) {
-    let mut ringlog = Command::new("timeout");
+    let mut ringlog = clean_command("timeout");
     ringlog.args(["60", &program()]).args(command);
     ringlog.arg("--data-dir").arg(dir.path());
     ringlog.args("--listen 127.0.0.1:0 --http-listen none --shards 1 --memory 64M".split(' '));

@@ -14,9 +14,21 @@ pub fn program() -> String {
     std::env::var("RINGLOG_BINARY").unwrap_or(env!("CARGO_BIN_EXE_ringlog").into())
 }
 
+/// A command without the shell's variables that `ringlog` would take for settings.
+pub fn clean_command(program: &str) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("KAFKA_") || text.starts_with("RINGLOG_") || text == "CLUSTER_ID" {
+            command.env_remove(&name);
+        }
+    }
+    command
+}
+
 /// The program with the arguments in `words`.
 pub fn ringlog(words: &str) -> Command {
-    let mut command = Command::new(program());
+    let mut command = clean_command(&program());
     command.args(words.split_whitespace());
     command
 }
@@ -53,7 +65,7 @@ impl Cli {
     }
 
     pub fn command(&self, words: &str) -> Command {
-        let mut command = Command::new(program());
+        let mut command = clean_command(&program());
         command.args(words.split(' ')).args(["--bootstrap-server", &self.0]);
         command
     }

@@ -84,7 +84,7 @@ impl Launch {
 
     fn spawn(&self, scratch: &Dir, address: SocketAddr) -> Subprocess {
         let limit = self.descriptors.map_or(String::new(), |count| format!("ulimit -n {count} &&"));
-        let mut command = Command::new("sh");
+        let mut command = cli::clean_command("sh");
         command
             .args(["-c", &format!("{limit} exec {} \"$@\"", self.wrapper), "sh", &cli::program()])
             .args(["--cpus", "none", "--data-dir"])
