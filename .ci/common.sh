@@ -4,6 +4,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CARGO_TERM_COLOR=never
 # These scripts build everything once. That is quicker without incremental compilation.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
+# Each story of the simulator also runs with the model of Kafka's controllers.
+export RINGLOG_BOTH_CONTROLLERS=1
 # Tools that Debian does not have are installed here.
 tools=$PWD/perf/cache/tools
 export PATH=$tools/bin:$PATH

@@ -2,8 +2,10 @@
 //! spells out each step, so unlike a random seed it tests the same case when the code changes. Time
 //! is simulated, so the results do not depend on the speed of this machine.
 //!
-//! [`tell`] runs each story twice: with the model of Kafka's controllers, and with Ringlog's own
-//! [`controller`]. Unless a story says otherwise, all nodes have their default settings. The model
+//! [`tell`] runs each story with Ringlog's own [`controller`]. If `RINGLOG_BOTH_CONTROLLERS` is
+//! set, as in CI, it runs the story again with the model of Kafka's controllers.
+//!
+//! Unless a story says otherwise, all nodes have their default settings. The model
 //! fences a broker after 9 s of silence. Ringlog's controller does so after 2 s, or at once if the
 //! process has ended. A follower may lag for 30 s. The cluster's `min.insync.replicas` is 2.
 //!
@@ -145,11 +147,13 @@ impl Setup {
     }
 }
 
-/// Runs `story` once with each kind of controller, in a cluster whose brokers all serve.
+/// Runs `story` in a cluster whose brokers all serve. CI runs it with each kind of controller.
 pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + Clone + 'static) {
     let again = story.clone();
     tell_with_own(setup, story);
-    tell_with_model(setup, "each story runs with both", async |it, _| again(it).await);
+    if std::env::var_os("RINGLOG_BOTH_CONTROLLERS").is_some() {
+        tell_with_model(setup, "CI runs each story with both", async |it, _| again(it).await);
+    }
 }
 
 /// Runs `story` only with Ringlog's controller.
