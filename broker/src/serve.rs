@@ -53,7 +53,7 @@ use ringlog_net::connections::Connections;
 use ringlog_net::own_controller::BrokerMessage;
 use ringlog_node::{ClosedLog, ShardMessage, Shared, Startup, close_logs};
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{PRODUCER_HISTORIES, Root, Step};
+use ringlog_partition::datadir::{FileOperation, PRODUCER_HISTORIES, Root};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::{Backend, ShardConfig, ZeroCopy, probe};
 use ringlog_storage::producer::history;
@@ -423,7 +423,7 @@ fn finish_dir(
     };
     let histories: Vec<_> = logs.iter().filter_map(history).collect();
     let broker_epoch = shared.cluster.broker_epoch().unwrap_or(-1);
-    let histories = Step::Replace(PRODUCER_HISTORIES.into(), history::encode(&histories));
+    let histories = FileOperation::Replace(PRODUCER_HISTORIES.into(), history::encode(&histories));
     let plan = datadir::stop_plan(&ends, histories, is_clean.then_some(broker_epoch));
     run_steps(&log_dir.data, &[plan.before_close, plan.after_close].concat())
         .with_context(in_dir)?;

@@ -7,7 +7,7 @@ use crate::conn::Phase;
 use crate::core::Core;
 use crate::service::{CloseReason, ConnId, Service};
 use crate::tls::channel::{self, Channel, Stage};
-use crate::tls::handshakes::{CLOSED_EARLY, Completed, Done, Step};
+use crate::tls::handshakes::{CLOSED_EARLY, Completed, Done, HandshakeJob};
 use crate::tls::{ClientTls, ServerTls};
 
 impl<M: Send + 'static> Core<M> {
@@ -116,7 +116,7 @@ pub(crate) fn received<S: Service>(shard: &mut impl Plaintext<S>, conn: ConnId, 
     let mut session = channel.session.take().expect("nothing is received during a step");
     if channel.is_handshaking() {
         channel.stage = Stage::Computing;
-        return core.handshakes.push(Step { conn, session, bytes: bytes.to_vec() });
+        return core.handshakes.push(HandshakeJob { conn, session, bytes: bytes.to_vec() });
     }
     let opened = channel::open(&mut session, bytes, |plaintext| shard.bytes(conn, plaintext));
     let core = shard.parts().1;

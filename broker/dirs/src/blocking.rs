@@ -4,7 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ringlog_partition::datadir::{SPARE, Step};
+use ringlog_partition::datadir::{FileOperation, SPARE};
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind, deleted_name};
 
@@ -133,21 +133,21 @@ pub fn mark_deleted(data: &DataDir, dir: &Path, names: &[PathBuf]) -> io::Result
 ///
 /// # Errors
 /// Any I/O error of the step.
-pub fn carry_out(data: &DataDir, step: &Step) -> std::io::Result<()> {
+pub fn carry_out(data: &DataDir, step: &FileOperation) -> std::io::Result<()> {
     match step {
-        Step::CreateDir(dir) => {
+        FileOperation::CreateDir(dir) => {
             match data.create_dir(dir) {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 created => created?,
             }
             data.sync_dir("")
         }
-        Step::Replace(path, bytes) => data.replace_with_spare(path, bytes, SPARE),
-        Step::Remove(path) => match data.remove(path) {
+        FileOperation::Replace(path, bytes) => data.replace_with_spare(path, bytes, SPARE),
+        FileOperation::Remove(path) => match data.remove(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             removed => removed.and_then(|()| data.sync_dir("")),
         },
-        Step::Rename(from, to) => data.rename(from, to).and_then(|()| data.sync_dir("")),
+        FileOperation::Rename(from, to) => data.rename(from, to).and_then(|()| data.sync_dir("")),
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlog_metadata::Image;
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{Found, METADATA_DIR, Step};
+use ringlog_partition::datadir::{FileOperation, Found, METADATA_DIR};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
 use ringlog_wire::Uuid;
@@ -125,7 +125,7 @@ impl DeletedDirs {
         let is_removed = |dir: &String| ids.get(dir).is_some_and(|id| removed.contains(id));
         for (dir, topic, index) in found.partitions.extract_if(.., |(dir, ..)| is_removed(dir)) {
             let marked = datadir::delete_dir(&topic, index, ids[&dir]);
-            carry_out(&self.data, &Step::Rename(dir, marked.clone()))?;
+            carry_out(&self.data, &FileOperation::Rename(dir, marked.clone()))?;
             self.sweep(marked);
         }
         Ok(())

@@ -15,7 +15,7 @@ use ringlog_shard::{CloseReason, ConnId, Core};
 use ringlog_wire::api::Api;
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::login::{self, Credentials, Login, Step};
+use ringlog_wire::sasl::login::{self, ClientLoginStep, Credentials, Login};
 use ringlog_wire::{Address, ErrorCode, client, frame, header};
 
 use crate::resolver::{Dialed, LOOKUP_POLL, Protection, Resolver, Target};
@@ -399,10 +399,10 @@ impl Link {
         core: &mut Core<M>,
         credentials: Arc<Credentials>,
         login: Login,
-        step: Step,
+        step: ClientLoginStep,
     ) {
         self.session = match step {
-            Step::Call(api, body) => {
+            ClientLoginStep::Call(api, body) => {
                 let version = login::VERSION;
                 let timeout = CONNECT_TIMEOUT;
                 self.post_as(core, api, version, |out| out.extend(body));
@@ -410,7 +410,7 @@ impl Link {
                     State::Waiting { api, version, timeout, deadline: core.now() + timeout };
                 Session::LoggingIn(credentials, login)
             }
-            Step::Done(lifetime) => {
+            ClientLoginStep::Done(lifetime) => {
                 let renewal = lifetime.and_then(|it| core.now().checked_add(it / 4 * 3));
                 renewal.map_or(Session::Open, |at| Session::Until(credentials, at))
             }

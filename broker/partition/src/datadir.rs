@@ -23,8 +23,8 @@
 //!   is safe because no data is written until `state=ready` is durable.
 //! - The clean marker is read, then removed durably, before any log is opened; it is written last.
 //!
-//! This module does no I/O. The caller lists and reads files, and runs the [`Step`]s in order,
-//! making each durable (file and directory) before the next.
+//! This module does no I/O. The caller lists and reads files, and runs the [`FileOperation`]s in
+//! order, making each durable (file and directory) before the next.
 
 pub mod homes;
 mod member;
@@ -96,7 +96,7 @@ pub struct Entry {
 /// An atomic file operation, which must be durable before the next step runs. Paths are relative to
 /// the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum FileOperation {
     /// Make a directory, unless it is there.
     CreateDir(String),
     /// Replace a file atomically: write a `.tmp` file, flush it, rename it, and flush the
@@ -108,13 +108,13 @@ pub enum Step {
     Rename(String, String),
 }
 
-impl Step {
+impl FileOperation {
     /// The file or directory that it acts on.
     pub fn path(&self) -> &str {
-        let (Step::CreateDir(path)
-        | Step::Replace(path, _)
-        | Step::Remove(path)
-        | Step::Rename(path, _)) = self;
+        let (FileOperation::CreateDir(path)
+        | FileOperation::Replace(path, _)
+        | FileOperation::Remove(path)
+        | FileOperation::Rename(path, _)) = self;
         path
     }
 }
@@ -397,14 +397,14 @@ impl Identity {
 
 /// The step before any formatting. `rm -r *` leaves the hidden marker of a clean stop behind, with
 /// which an empty broker would claim to have all of its records.
-pub fn blank_step() -> Step {
-    Step::Remove(CLEAN_SHUTDOWN.into())
+pub fn blank_step() -> FileOperation {
+    FileOperation::Remove(CLEAN_SHUTDOWN.into())
 }
 
 /// The steps that format an empty directory, as `kafka-storage format --standalone` would. The ids
 /// in `node` and `cluster_id` must be new ([`Identity::draw`]), even if an earlier formatting was
 /// interrupted.
-pub fn format_steps(now_ms: i64, node: &Node, cluster_id: &str) -> Vec<Step> {
+pub fn format_steps(now_ms: i64, node: &Node, cluster_id: &str) -> Vec<FileOperation> {
     let meta = MetaProperties {
         cluster_id: cluster_id.to_string(),
         node_id: node.id,
@@ -413,12 +413,18 @@ pub fn format_steps(now_ms: i64, node: &Node, cluster_id: &str) -> Vec<Step> {
     };
     let quorum = format!("{METADATA_DIR}/{QUORUM_CHECKPOINT}");
     vec![
-        Step::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties(FORMAT_VERSION, "formatting")),
-        Step::CreateDir(METADATA_DIR.into()),
-        Step::Replace(quorum, format::quorum_checkpoint(now_ms, &[node.as_voter()])),
-        Step::Replace(BOOTSTRAP_CHECKPOINT.into(), format::bootstrap_checkpoint(now_ms)),
-        Step::Replace(META_PROPERTIES.into(), meta.render().into_bytes()),
-        Step::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties(FORMAT_VERSION, "ready")),
+        FileOperation::Replace(
+            RINGLOG_PROPERTIES.into(),
+            ringlog_properties(FORMAT_VERSION, "formatting"),
+        ),
+        FileOperation::CreateDir(METADATA_DIR.into()),
+        FileOperation::Replace(quorum, format::quorum_checkpoint(now_ms, &[node.as_voter()])),
+        FileOperation::Replace(BOOTSTRAP_CHECKPOINT.into(), format::bootstrap_checkpoint(now_ms)),
+        FileOperation::Replace(META_PROPERTIES.into(), meta.render().into_bytes()),
+        FileOperation::Replace(
+            RINGLOG_PROPERTIES.into(),
+            ringlog_properties(FORMAT_VERSION, "ready"),
+        ),
     ]
 }
 

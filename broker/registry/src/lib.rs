@@ -32,7 +32,7 @@ mod versions;
 
 pub use error::{Code, Error};
 pub use findings::{Findings, Parser, Question, Texts};
-pub use handle::{Step, Verdict, Write};
+pub use handle::{RegistryAction, Verdict, Write};
 pub use record::{Record, Skipped};
 pub use request::{BODY_BYTES_MAX, Request};
 pub use rights::{Right, topic_of};

@@ -11,7 +11,7 @@ use ringlog_dirs::log_dirs::LogDir;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_partition::datadir::several::{Listed, MoveNames};
-use ringlog_partition::datadir::{self, Found, Step};
+use ringlog_partition::datadir::{self, FileOperation, Found};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
 use ringlog_storage::EPOCHS_NAME;
@@ -72,7 +72,7 @@ pub(super) struct Settled {
 }
 
 fn rename(dir: &LogDir, from: &str, to: &str) -> anyhow::Result<()> {
-    let renamed = run_steps(&dir.data, &[Step::Rename(from.into(), to.into())]);
+    let renamed = run_steps(&dir.data, &[FileOperation::Rename(from.into(), to.into())]);
     renamed.map_err(|error| anyhow!("{}/{error:#}", dir.path))
 }
 

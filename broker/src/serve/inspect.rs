@@ -12,7 +12,7 @@ use ringlog_metadata::{Image, ids, tiering};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::several::DIRECTORIES;
 use ringlog_partition::datadir::{
-    DataDirError, Entry, Found, Identity, Kind, OwnedFiles, Root, Step, User, takeover,
+    DataDirError, Entry, FileOperation, Found, Identity, Kind, OwnedFiles, Root, User, takeover,
 };
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::EPOCHS_NAME;
@@ -39,7 +39,7 @@ pub(super) struct Contents {
     /// The id of the directory from which the operator has moved the metadata log here.
     pub moved_from: Option<Uuid>,
     /// The steps that have to run before a controller uses the directory.
-    pub controller_steps: Vec<Step>,
+    pub controller_steps: Vec<FileOperation>,
 }
 
 /// Returns what the directory holds, or `None` if it has to be formatted.
@@ -63,13 +63,14 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> anyhow::Result<Option<
             let cluster_id = former.root.cluster_id.clone();
             let identity = Identity { cluster_id, ..Identity::draw(&mut random_uuid) };
             let meta = identity.meta_properties(config.node_id);
-            inherited.push(Step::Replace(meta::META_PROPERTIES.into(), meta.clone()));
+            inherited.push(FileOperation::Replace(meta::META_PROPERTIES.into(), meta.clone()));
             files.meta = Some(meta);
             files.marker = None;
         }
         ours = former.ours.clone();
-        inherited
-            .extend(ours.clone().map(|it| Step::Replace(datadir::RINGLOG_PROPERTIES.into(), it)));
+        inherited.extend(
+            ours.clone().map(|it| FileOperation::Replace(datadir::RINGLOG_PROPERTIES.into(), it)),
+        );
         entries.extend(inherited.iter().map(|it| Entry { name: it.path().into(), is_dir: false }));
     }
     let kind = datadir::classify(&entries, ours.as_deref(), config.user());

@@ -21,7 +21,7 @@ use ringlog_node::{OpenedLog, open_at_start};
 use ringlog_partition::datadir::homes::Homes;
 use ringlog_partition::datadir::several::{self, DIRECTORIES, Listed};
 use ringlog_partition::datadir::{
-    self, Identity, LivePartition, PRODUCER_HISTORIES, PartitionEnd, Root, Step,
+    self, FileOperation, Identity, LivePartition, PRODUCER_HISTORIES, PartitionEnd, Root,
 };
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
@@ -355,7 +355,7 @@ fn save_list(
     let further = dirs.open.iter().filter(|dir| dir.id != first.id);
     let listed = further.clone().map(|dir| Listed { id: dir.id, path: dir.path.clone() });
     let step = Listed::step(&[vec![first.clone()], listed.collect(), missing].concat());
-    let wanted = if let Step::Replace(_, bytes) = &step { Some(bytes) } else { None };
+    let wanted = if let FileOperation::Replace(_, bytes) = &step { Some(bytes) } else { None };
     for data in [metadata].into_iter().chain(further.map(|dir| &dir.data)) {
         if inspect::read(data, DIRECTORIES)?.as_ref() != wanted {
             run_steps(data, std::slice::from_ref(&step))?;

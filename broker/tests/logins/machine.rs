@@ -8,7 +8,7 @@ use ringlog_controller::decisions::users::first_user;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::access::jwt::{JwtRules, SigningKeys};
 use ringlog_metadata::access::login::{
-    Credentials, Event, Login, LoginContext, LoginSettings, Step,
+    Credentials, Event, Login, LoginContext, LoginOutcome, LoginSettings,
 };
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metadata::security::SecurityImage;
@@ -91,7 +91,7 @@ struct Connection<'a> {
 
 impl Connection<'_> {
     /// Returns `None` if the frame goes to its API.
-    fn send(&mut self, frame: &[u8]) -> Option<Step> {
+    fn send(&mut self, frame: &[u8]) -> Option<LoginOutcome> {
         if self.login.admits(self.now_ms, frame) {
             self.login.served(frame);
             return None;
@@ -107,7 +107,7 @@ impl Connection<'_> {
         Some(self.login.advance(&mut context, frame))
     }
 
-    fn step(&mut self, frame: &[u8]) -> Step {
+    fn step(&mut self, frame: &[u8]) -> LoginOutcome {
         self.send(frame).expect("the frame is not admitted")
     }
 
@@ -174,7 +174,7 @@ fn before_the_handshake_only_one_api_versions_request_is_admitted() {
 #[test]
 fn an_unknown_mechanism_gets_the_list_and_an_interrupted_login_is_an_illegal_state() {
     let listener = Listener::new(None);
-    let response = |step: Step| {
+    let response = |step: LoginOutcome| {
         assert!(step.closes);
         SaslHandshakeResponse::read(1, &step.reply[8..]).unwrap()
     };

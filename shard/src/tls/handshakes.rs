@@ -26,7 +26,7 @@ const ALL_BYTES_MAX: usize = 16 << 20;
 const BYTES_GRANTED: usize = 8 << 10;
 
 /// A step that is yet to run. `C` identifies its connection.
-pub(crate) struct Step<C> {
+pub(crate) struct HandshakeJob<C> {
     pub(crate) conn: C,
     pub(crate) session: Box<Connection>,
     pub(crate) bytes: Vec<u8>,
@@ -52,9 +52,9 @@ pub(crate) struct Done<C> {
 pub(crate) const CLOSED_EARLY: &str = "the peer has closed the connection during the handshake. \
                                        Check that it uses TLS, and look at its log";
 
-impl<C> Step<C> {
+impl<C> HandshakeJob<C> {
     fn run(self) -> Done<C> {
-        let Step { conn, mut session, bytes } = self;
+        let HandshakeJob { conn, mut session, bytes } = self;
         let mut plaintext = Vec::new();
         let opened = open(&mut session, &bytes, |more| plaintext.extend_from_slice(more));
         let outcome = opened.and_then(|has_peer_closed| {
@@ -74,7 +74,7 @@ impl<C> Step<C> {
 pub(crate) struct Handshakes<C> {
     /// The received bytes that all TLS connections hold, also after their handshakes.
     pub(crate) held_bytes: usize,
-    waiting: VecDeque<Step<C>>,
+    waiting: VecDeque<HandshakeJob<C>>,
     running: usize,
     results: (Sender<Done<C>>, Receiver<Done<C>>),
     /// Ascending. An entry stays until its time, even if its handshake has ended.
@@ -115,7 +115,7 @@ impl<C: Copy + Send + 'static> Handshakes<C> {
     }
 
     /// Queues a step. The shard's own connections go first, so that clients cannot delay them.
-    pub(crate) fn push(&mut self, step: Step<C>) {
+    pub(crate) fn push(&mut self, step: HandshakeJob<C>) {
         match *step.session {
             Connection::Client(_) => self.waiting.push_front(step),
             Connection::Server(_) => self.waiting.push_back(step),

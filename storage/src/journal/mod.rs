@@ -35,8 +35,8 @@ pub use fences::Fences;
 pub use files::{DIR, FILES, Fence, Files, LIST, Name, create, remove};
 pub use frame::{ENTRY_HEADER_BYTES, Entry, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader};
 pub use policy::{
-    Bypass, Conditions, DeviceCache, FRAME_BYTES_MAX, FileAction, FileJob, HeldMemory, LogMut,
-    LogTable, Placement, Policy, Route, Step, Usage, WriteMode,
+    Bypass, Conditions, DeviceCache, FRAME_BYTES_MAX, FileAction, FileJob, HeldMemory,
+    JournalGroupProgress, LogMut, LogTable, Placement, Policy, Route, Usage, WriteMode,
 };
 pub use replay::{Contents, Flush, Leftover, Restored, restore, select};
 

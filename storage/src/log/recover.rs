@@ -91,7 +91,7 @@ struct Trust {
 }
 
 /// What became of a segment.
-enum Step<C: Chunk> {
+enum SegmentRecovery<C: Chunk> {
     /// The segment is kept, possibly truncated. The number is its end offset.
     Kept(Box<Segment<C>>, i64),
     /// The segment and all later segments are discarded.
@@ -291,12 +291,12 @@ impl<'a> Attempt<'a> {
             let next_base = listing.segments.get(index + 1).map(|next| next.base_offset);
             self.note_base(index, files.base_offset);
             match self.segment(*files, next_base, end, whole, scan_from)? {
-                Step::Kept(segment, next) => {
+                SegmentRecovery::Kept(segment, next) => {
                     end = next;
                     whole = segment.size == files.size;
                     kept.push_back(*segment);
                 }
-                Step::Gone(reason) => {
+                SegmentRecovery::Gone(reason) => {
                     self.base_snapshots.retain(|(base, _)| *base != files.base_offset);
                     let from = &listing.segments[index..];
                     self.report.removed_segments = from.iter().map(|s| s.base_offset).collect();
@@ -336,7 +336,7 @@ impl<'a> Attempt<'a> {
         end: i64,
         whole: bool,
         scan_from: i64,
-    ) -> Result<Step<C>, OpenError> {
+    ) -> Result<SegmentRecovery<C>, OpenError> {
         let base_offset = files.base_offset;
         // Compaction leaves gaps, but never after a segment that had to be truncated.
         let gap_is_allowed = whole
@@ -347,7 +347,7 @@ impl<'a> Attempt<'a> {
                 None => self.config.cleanup.compact,
             };
         if base_offset < end || (base_offset > end && !gap_is_allowed) {
-            return Ok(Step::Gone(CutReason::Gap { expected: end, found: base_offset }));
+            return Ok(SegmentRecovery::Gone(CutReason::Gap { expected: end, found: base_offset }));
         }
         if base_offset > end {
             self.compacted_at = Some(base_offset - 1);
@@ -363,7 +363,7 @@ impl<'a> Attempt<'a> {
         if let (true, Some(next), true) = (is_below, next_base, indexes_are_there(&files))
             && self.adopt(&mut segment, &files)?
         {
-            return Ok(Step::Kept(Box::new(segment), next));
+            return Ok(SegmentRecovery::Kept(Box::new(segment), next));
         }
         let on_disk = self.believed_aborted(&mut segment, &files)?;
         let ended = self.scan_segment(&mut segment, &files, scan_from)?;
@@ -378,7 +378,7 @@ impl<'a> Attempt<'a> {
             let cut = Cut { offset: next, base_offset, position, bytes, reason };
             self.report.cut = Some(cut);
         }
-        Ok(Step::Kept(Box::new(segment), next))
+        Ok(SegmentRecovery::Kept(Box::new(segment), next))
     }
 
     /// Keeps the aborted transactions whose markers lie below the producer snapshot, because those

@@ -156,7 +156,7 @@ impl fmt::Debug for Credentials {
 }
 
 /// What the client has to do next.
-pub enum Step {
+pub enum ClientLoginStep {
     /// Send a request with this body, and pass the response's body to [`Login::advance`].
     Call(&'static Api, Vec<u8>),
     /// The client is logged in. The broker ends the session after this time, if there is one.
@@ -183,7 +183,7 @@ pub struct Login {
 
 impl Login {
     /// Begins a login, and returns its first step.
-    pub fn begin(credentials: &Arc<Credentials>, nonce: Nonce) -> (Login, Step) {
+    pub fn begin(credentials: &Arc<Credentials>, nonce: Nonce) -> (Login, ClientLoginStep) {
         let request = SaslHandshakeRequest { mechanism: credentials.mechanism.name().into() };
         let credentials = Arc::clone(credentials);
         let nonce = URL_SAFE_NO_PAD.encode(nonce);
@@ -203,7 +203,7 @@ impl Login {
         refused: impl Fn(LoginError) -> E,
     ) -> Result<(), E> {
         let (mut login, mut step) = Login::begin(credentials, nonce);
-        while let Step::Call(api, body) = step {
+        while let ClientLoginStep::Call(api, body) = step {
             step = login.advance(&exchange(api, &body)?).map_err(&refused)?;
         }
         Ok(())
@@ -213,7 +213,7 @@ impl Login {
     ///
     /// # Errors
     /// The broker has refused the login, or has not proved that it knows the password.
-    pub fn advance(&mut self, body: &[u8]) -> Result<Step, LoginError> {
+    pub fn advance(&mut self, body: &[u8]) -> Result<ClientLoginStep, LoginError> {
         let step = match std::mem::replace(&mut self.awaited, Awaited::Success) {
             Awaited::Handshake => self.after_handshake(body),
             awaited => self.after_message(awaited, body),
@@ -221,7 +221,7 @@ impl Login {
         step.map_err(|failure| LoginError { mechanism: self.credentials.mechanism, failure })
     }
 
-    fn after_handshake(&mut self, body: &[u8]) -> Result<Step, Failure> {
+    fn after_handshake(&mut self, body: &[u8]) -> Result<ClientLoginStep, Failure> {
         let response = SaslHandshakeResponse::read(VERSION, body)?;
         if !response.error_code.is_none() {
             return Err(match &response.mechanisms[..] {
@@ -244,7 +244,7 @@ impl Login {
         }))
     }
 
-    fn after_message(&mut self, awaited: Awaited, body: &[u8]) -> Result<Step, Failure> {
+    fn after_message(&mut self, awaited: Awaited, body: &[u8]) -> Result<ClientLoginStep, Failure> {
         let response = SaslAuthenticateResponse::read(VERSION, body)?;
         if !response.error_code.is_none() {
             let reason =
@@ -267,12 +267,12 @@ impl Login {
             _ => {}
         }
         let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
-        Ok(Step::Done(lifetime_ms.map(Duration::from_millis)))
+        Ok(ClientLoginStep::Done(lifetime_ms.map(Duration::from_millis)))
     }
 
     /// Answers SCRAM's `challenge`, unless it is malformed, replayed, or asks for a number of
     /// iterations that would weaken the password or stall this thread.
-    fn answer(&mut self, hash: Hash, first: &str, challenge: &str) -> Option<Step> {
+    fn answer(&mut self, hash: Hash, first: &str, challenge: &str) -> Option<ClientLoginStep> {
         let mut parts = challenge.split(',');
         let mut part = |name: &str| parts.next()?.strip_prefix(name);
         let nonce = part("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
@@ -298,14 +298,14 @@ fn reason_in(message: &str) -> &str {
     reason.split_once(" with SASL mechanism ").map_or(reason, |(reason, _)| reason)
 }
 
-fn authenticate(message: String) -> Step {
+fn authenticate(message: String) -> ClientLoginStep {
     call(&sasl_authenticate::API, &SaslAuthenticateRequest { auth_bytes: message.into_bytes() })
 }
 
-fn call(api: &'static Api, request: &impl Message) -> Step {
+fn call(api: &'static Api, request: &impl Message) -> ClientLoginStep {
     let mut body = Vec::new();
     request.write(VERSION, &mut body);
-    Step::Call(api, body)
+    ClientLoginStep::Call(api, body)
 }
 
 #[cfg(test)]
@@ -326,11 +326,11 @@ mod tests {
         let response =
             SaslAuthenticateResponse { auth_bytes: message.into(), ..Default::default() };
         Ok(match login.advance(&body(&response))? {
-            Step::Call(_, body) => {
+            ClientLoginStep::Call(_, body) => {
                 let request = SaslAuthenticateRequest::read(VERSION, &body).unwrap();
                 String::from_utf8(request.auth_bytes).unwrap()
             }
-            Step::Done(_) => String::new(),
+            ClientLoginStep::Done(_) => String::new(),
         })
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use ringlog_config::{Config, random_uuid};
 use ringlog_controller::decisions::users::{self, NodeUsers};
 use ringlog_metadata::access::Principal;
-use ringlog_metadata::access::login::{Event, Login, LoginContext, LoginSettings, Step};
+use ringlog_metadata::access::login::{Event, Login, LoginContext, LoginOutcome, LoginSettings};
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metadata::security::SecurityImage;
 use ringlog_metadata::{Image, Position};
@@ -163,7 +163,7 @@ impl Logins {
             token_keys: &mut self.token_keys,
             random: random_uuid,
         };
-        let Step { reply, closes, event } = login.advance(&mut context, frame);
+        let LoginOutcome { reply, closes, event } = login.advance(&mut context, frame);
         if let Some(event) = &event {
             record_login(event, &login.settings().listener, *peer, &self.status, lines);
         }

@@ -297,12 +297,12 @@ pub(super) fn log_in(
     let mut server = Login::new(settings.clone());
     // Nobody sees this exchange, so the client's nonce need not be random.
     let (mut client, mut step) = client::Login::begin(credentials, client::Nonce::default());
-    while let client::Step::Call(api, body) = step {
+    while let client::ClientLoginStep::Call(api, body) = step {
         let request = encode_request(api, VERSION, 0, None, |out| out.extend(body));
         let answer = server.advance(&mut context, &request[SIZE_BYTES..]);
         let (_, response) = parse_response(api, VERSION, answer.reply.get(SIZE_BYTES..)?).ok()?;
         step = client.advance(response).ok()?;
-        if let client::Step::Done(lifetime) = &step
+        if let client::ClientLoginStep::Done(lifetime) = &step
             && let Some(Event::LoggedIn(principal)) = answer.event
         {
             let until = begun + lifetime.unwrap_or(TRUSTED).min(TRUSTED);

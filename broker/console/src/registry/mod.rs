@@ -29,7 +29,7 @@ use ringlog_metrics::Query;
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::status::SharedStatus;
-use ringlog_registry::{Code, Error, Findings, Question, Record, Request, Right, Step};
+use ringlog_registry::{Code, Error, Findings, Question, Record, RegistryAction, Request, Right};
 use ringlog_schemas::{WORKERS_MAX, Workers};
 use ringlog_shard::Remote;
 use tokio::runtime::Handle;
@@ -207,12 +207,12 @@ impl Service {
         loop {
             let (step, seen) = self.decide(call).await?;
             match step {
-                Step::Answer(answer) => return Ok(answer),
-                Step::Ask(question) => {
+                RegistryAction::Answer(answer) => return Ok(answer),
+                RegistryAction::Ask(question) => {
                     turn = None;
                     self.learn(call, question).await?;
                 }
-                Step::Write(write) => {
+                RegistryAction::Write(write) => {
                     let Some(turn) = turn.as_mut() else {
                         // The writers ahead will have outdated this decision.
                         drop(write);
@@ -233,7 +233,10 @@ impl Service {
     }
 
     /// The next step of a request, and the position of the state on which it was decided.
-    async fn decide(self: &Arc<Self>, call: &Arc<Call>) -> Result<(Step, Position), Error> {
+    async fn decide(
+        self: &Arc<Self>,
+        call: &Arc<Call>,
+    ) -> Result<(RegistryAction, Position), Error> {
         let (threads, _share) = if call.request.is_by_id() {
             (&self.lookups, None)
         } else {

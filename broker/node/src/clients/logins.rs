@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_config::{ListenerId, random_uuid};
-use ringlog_metadata::access::login::{Event, Login, LoginContext, Step};
+use ringlog_metadata::access::login::{Event, Login, LoginContext, LoginOutcome};
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metrics::login_events::record_login;
 use ringlog_shard::ConnId;
@@ -130,7 +130,7 @@ impl Clients {
             token_keys: &mut self.logins.token_keys,
             random: random_uuid,
         };
-        let Step { reply, closes, event } = login.advance(&mut context, frame);
+        let LoginOutcome { reply, closes, event } = login.advance(&mut context, frame);
         // The metrics count a bare message, and any unexpected frame, as SaslAuthenticate v0.
         let is_of_login =
             |key| [sasl_handshake::API.key, sasl_authenticate::API.key].contains(&key);

@@ -20,7 +20,7 @@ use ringlog_dirs::log_dirs::LogDir;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{PartitionEnd, Step};
+use ringlog_partition::datadir::{FileOperation, PartitionEnd};
 use ringlog_partition::replica::Role;
 use ringlog_partition::slab::LogKey;
 use ringlog_shard::Queue;
@@ -225,8 +225,8 @@ impl Files {
         let frees_space = self.writes_deletions || !self.in_write.is_empty();
         cx.spawn(dir, Queue::Ordered, move || {
             let log_dir @ LogDir { data, space, .. } = &dirs.open[dir];
-            let is_current = |step: &Step| match step {
-                Step::Replace(path, bytes) if is_trusted => {
+            let is_current = |step: &FileOperation| match step {
+                FileOperation::Replace(path, bytes) if is_trusted => {
                     data.read_file(path).is_ok_and(|found| found == *bytes)
                 }
                 _ => false,

@@ -40,10 +40,10 @@ const THREADS: usize = 16;
 const OVERWRITE_BYTES_MAX: usize = 64 << 10;
 
 /// The steps that each follow a flush of the volume.
-const STEPS: [Step; 3] =
+const STEPS: [LogClosingStep; 3] =
     [ClosingDisk::place_indexes, ClosingDisk::place_snapshots, ClosingDisk::remove_old_files];
 
-type Step = fn(&mut ClosingDisk) -> Result<(), DiskError>;
+type LogClosingStep = fn(&mut ClosingDisk) -> Result<(), DiskError>;
 
 /// The disk through which one log is closed. It leaves a part of the work to the [`STEPS`].
 struct ClosingDisk {

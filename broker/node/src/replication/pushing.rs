@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::throttle;
 use ringlog_metadata::cluster::throttle::{Side, Throttle};
-use ringlog_partition::replica::pusher::{LinkId, Pusher, Step};
+use ringlog_partition::replica::pusher::{LinkId, PushAction, Pusher};
 use ringlog_partition::replica::{Partition, read_error};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::Place;
@@ -204,10 +204,10 @@ impl Pushing {
             }
             let partition = cx.logs.get(log_key).filter(|it| !it.deleted).map(|it| &it.partition);
             let step = self.pusher.step(link, stream, partition, is_urgent);
-            if let Step::Send(push) = step {
+            if let PushAction::Send(push) = step {
                 self.queue(link, push, Vec::new());
             }
-            let Step::Read { from, upto, bytes_max, cursor } = step else { continue };
+            let PushAction::Read { from, upto, bytes_max, cursor } = step else { continue };
             let partition = partition.expect("only an open log is read");
             let throttle = leader_throttle(cx, partition, follower);
             let now_ms = cx.core.steady_ms();

@@ -42,7 +42,7 @@ use ringlog_wire::error::ErrorCode;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use self::handover::{Client, Parked};
-use self::long_reads::{LongRead, Step};
+use self::long_reads::{LongRead, LongReadProgress};
 use self::response::{bytes_per_shard, count_fetched};
 pub use self::state::PASS_WAIT_MIN;
 use self::state::{AfterPass, BACKOFF, FetchMachine, FetchQueues};
@@ -664,14 +664,14 @@ impl Fetches {
         };
         let step = match pending.reading.get_mut(&at).and_then(Option::take) {
             Some(read) => read.advance(cx, slices, pending.machine.last_read_at()),
-            None => Step::Done(slices),
+            None => LongReadProgress::Done(slices),
         };
         match step {
-            Step::Read(read, next) => {
+            LongReadProgress::Read(read, next) => {
                 pending.reading.insert(at, Some(read));
                 return cx.emit(Event::Read(*next));
             }
-            Step::Done(Ok(slices)) => {
+            LongReadProgress::Done(Ok(slices)) => {
                 // No memory to read into, or the log has changed.
                 if slices.is_empty() {
                     pending.machine.read_lacked_memory();
@@ -679,7 +679,7 @@ impl Fetches {
                 pending.results[at].slices = slices;
                 return self.search_aborted(cx, entry_ref);
             }
-            Step::Done(Err(code)) => {
+            LongReadProgress::Done(Err(code)) => {
                 pending.results[at] = Fetched::error(&pending.fetches[at].0, code)
             }
         }

@@ -26,7 +26,7 @@ use crate::message::Message;
 use crate::message::event::{EndLookup, Event, ShareEvent};
 use crate::requests::{PARTS_WAIT_MAX, opening};
 use crate::tier::reads;
-use crate::tier::reads::{Blocked, Step};
+use crate::tier::reads::{Blocked, TimestampSearchStep};
 
 /// The requester of a lookup. The reference is alive for as long as the client is connected.
 enum Origin {
@@ -265,15 +265,17 @@ impl OffsetLookups {
         let request = *request;
         let at = *at;
         let found = match reads::search(cx, read.log_key, *target, *from) {
-            Ok(Step::Batch(timestamp, batch)) => {
+            Ok(TimestampSearchStep::Batch(timestamp, batch)) => {
                 *target = timestamp;
                 return disk.search_batch(cx, read, batch);
             }
-            Ok(Step::Local(timestamp)) => {
+            Ok(TimestampSearchStep::Local(timestamp)) => {
                 *target = timestamp;
                 return disk.search(cx, read);
             }
-            Ok(Step::Offset(offset)) => Ok(offset.and_then(|it| with_epoch(cx, read.log_key, it))),
+            Ok(TimestampSearchStep::Offset(offset)) => {
+                Ok(offset.and_then(|it| with_epoch(cx, read.log_key, it)))
+            }
             Err(Blocked::Loading) => {
                 return self.waiting.entry(read.log_key).or_default().push(read);
             }

@@ -33,7 +33,7 @@ pub enum Read {
 }
 
 /// The next step of a search by time.
-pub enum Step {
+pub enum TimestampSearchStep {
     /// Look for a record with at least this timestamp in the batch.
     Batch(i64, OpenBatch),
     /// Search the local segments for this timestamp.
@@ -117,7 +117,7 @@ pub fn search(
     log_key: LogKey,
     target: i64,
     from: i64,
-) -> Result<Step, Blocked> {
+) -> Result<TimestampSearchStep, Blocked> {
     let hosted = cx.logs.get(log_key).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
     let partition = &hosted.partition;
     let log = &hosted.partition.log;
@@ -136,17 +136,22 @@ pub fn search(
                 local
             }
         }
-        _ => return upload_offset(cx, log_key, target == LATEST_TIERED).map(Step::Offset),
+        _ => {
+            return upload_offset(cx, log_key, target == LATEST_TIERED)
+                .map(TimestampSearchStep::Offset);
+        }
     };
     if target < 0 {
-        return Ok(Step::Offset(None));
+        return Ok(TimestampSearchStep::Offset(None));
     }
     let batch = if is_remote {
         with_source(cx, log_key, |cache, it| cache.batch_for_timestamp(it, target, from))?
     } else {
         None
     };
-    Ok(batch.map_or(Step::Local(target), |batch| Step::Batch(target, batch)))
+    Ok(batch.map_or(TimestampSearchStep::Local(target), |batch| {
+        TimestampSearchStep::Batch(target, batch)
+    }))
 }
 
 /// The last offset that was uploaded, or else the first offset that waits for its upload.

@@ -9,12 +9,12 @@ use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetada
 use ringlog_wire::Uuid;
 
 use super::{
-    CONTROLLER_FORMAT_VERSION, Identity, MEMBER_FORMAT_VERSION, METADATA_DIR, QUORUM_CHECKPOINT,
-    RINGLOG_PROPERTIES, Step, ringlog_properties,
+    CONTROLLER_FORMAT_VERSION, FileOperation, Identity, MEMBER_FORMAT_VERSION, METADATA_DIR,
+    QUORUM_CHECKPOINT, RINGLOG_PROPERTIES, ringlog_properties,
 };
 
 /// The steps that format an empty directory for broker `node_id` in a cluster.
-pub fn member_format_steps(node_id: i32, identity: Identity) -> [Step; 3] {
+pub fn member_format_steps(node_id: i32, identity: Identity) -> [FileOperation; 3] {
     let meta = MetaProperties {
         cluster_id: identity.cluster_id,
         node_id,
@@ -22,11 +22,14 @@ pub fn member_format_steps(node_id: i32, identity: Identity) -> [Step; 3] {
         others: Default::default(),
     };
     let state = |state| {
-        Step::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties(MEMBER_FORMAT_VERSION, state))
+        FileOperation::Replace(
+            RINGLOG_PROPERTIES.into(),
+            ringlog_properties(MEMBER_FORMAT_VERSION, state),
+        )
     };
     [
         state("formatting"),
-        Step::Replace(META_PROPERTIES.into(), meta.render().into_bytes()),
+        FileOperation::Replace(META_PROPERTIES.into(), meta.render().into_bytes()),
         state("ready"),
     ]
 }
@@ -38,14 +41,14 @@ pub fn controller_format_steps(
     node_id: i32,
     identity: Identity,
     voters: &[Voter],
-) -> [Step; 6] {
+) -> [FileOperation; 6] {
     let formatting = founding_step(identity.directory);
     let [_, meta, _] = member_format_steps(node_id, identity);
     let path = format!("{METADATA_DIR}/{QUORUM_CHECKPOINT}");
     let quorum = match voters {
         // An interrupted attempt may have left the file.
-        [] => Step::Remove(path),
-        _ => Step::Replace(path, format::quorum_checkpoint(now_ms, voters)),
+        [] => FileOperation::Remove(path),
+        _ => FileOperation::Replace(path, format::quorum_checkpoint(now_ms, voters)),
     };
     let [directory, mark, ready] = become_controller();
     [formatting, directory, mark, quorum, meta, ready]
@@ -53,10 +56,10 @@ pub fn controller_format_steps(
 
 /// The step that stores the id which an empty directory will get. The founder of a cluster writes
 /// this id into the first voters, so a restart must not change it.
-pub fn founding_step(directory: Uuid) -> Step {
+pub fn founding_step(directory: Uuid) -> FileOperation {
     let mut text = ringlog_properties(CONTROLLER_FORMAT_VERSION, "formatting");
     text.extend(format!("directory.id={directory}\n").bytes());
-    Step::Replace(RINGLOG_PROPERTIES.into(), text)
+    FileOperation::Replace(RINGLOG_PROPERTIES.into(), text)
 }
 
 /// The id that [`founding_step`] has stored in `ours`, the content of [`RINGLOG_PROPERTIES`].
@@ -65,12 +68,12 @@ pub fn promised_directory(ours: &[u8]) -> Option<Uuid> {
 }
 
 /// The metadata log's directory always gets a file, so that a start can tell if it was emptied.
-fn become_controller() -> [Step; 3] {
+fn become_controller() -> [FileOperation; 3] {
     let mark = PartitionMetadata { topic_id: METADATA_TOPIC_ID.to_string() }.render().into_bytes();
     [
-        Step::CreateDir(METADATA_DIR.into()),
-        Step::Replace(format!("{METADATA_DIR}/{PARTITION_METADATA}"), mark),
-        Step::Replace(
+        FileOperation::CreateDir(METADATA_DIR.into()),
+        FileOperation::Replace(format!("{METADATA_DIR}/{PARTITION_METADATA}"), mark),
+        FileOperation::Replace(
             RINGLOG_PROPERTIES.into(),
             ringlog_properties(CONTROLLER_FORMAT_VERSION, "ready"),
         ),
@@ -80,7 +83,7 @@ fn become_controller() -> [Step; 3] {
 /// The steps that make the directory of a single node or of a broker a controller's. Afterwards it
 /// cannot start as a single node, which would then lead the same epochs as the quorum. `ours` is
 /// the content of [`RINGLOG_PROPERTIES`]; a directory of Apache Kafka has none and needs none.
-pub fn controller_steps(ours: Option<&[u8]>) -> Vec<Step> {
+pub fn controller_steps(ours: Option<&[u8]>) -> Vec<FileOperation> {
     let ready = ringlog_properties(CONTROLLER_FORMAT_VERSION, "ready");
     if ours.is_some_and(|it| it != ready) { become_controller().into() } else { Vec::new() }
 }

@@ -8,16 +8,16 @@ use ringlog_metadata::{Image, snapshot};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 
 use super::{
-    BOOTSTRAP_CHECKPOINT, Entry, FORMAT_VERSION, Identity, METADATA_DIR, RINGLOG_PROPERTIES, Step,
-    member_format_steps, ringlog_properties,
+    BOOTSTRAP_CHECKPOINT, Entry, FORMAT_VERSION, FileOperation, Identity, METADATA_DIR,
+    RINGLOG_PROPERTIES, member_format_steps, ringlog_properties,
 };
 
 /// The state in [`RINGLOG_PROPERTIES`] until a restore is complete.
 pub(super) const RESTORING: &str = "restoring";
 
 /// The first step of a restore. It comes before any change of the bucket.
-pub fn restoring_step() -> Step {
-    Step::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties(FORMAT_VERSION, RESTORING))
+pub fn restoring_step() -> FileOperation {
+    FileOperation::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties(FORMAT_VERSION, RESTORING))
 }
 
 /// Whether an interrupted restore or formatting has left this directory. It must be removed before
@@ -35,27 +35,27 @@ pub fn restore_steps(
     founder: &Voter,
     seed: &Image,
     segments: Vec<(i32, Vec<u8>)>,
-) -> Vec<Step> {
+) -> Vec<FileOperation> {
     let snapshot_path = format!("{METADATA_DIR}/{}", SnapshotId::of(seed).file_name());
     let mut steps = vec![
         super::blank_step(),
-        Step::Remove(BOOTSTRAP_CHECKPOINT.into()),
-        Step::CreateDir(METADATA_DIR.into()),
-        Step::Replace(snapshot_path, snapshot::encode(seed, now_ms)),
+        FileOperation::Remove(BOOTSTRAP_CHECKPOINT.into()),
+        FileOperation::CreateDir(METADATA_DIR.into()),
+        FileOperation::Replace(snapshot_path, snapshot::encode(seed, now_ms)),
     ];
     if let Some(topic) = seed.topic_named(OFFSETS_TOPIC) {
         let mark = PartitionMetadata { topic_id: topic.id.to_string() }.render().into_bytes();
         for (index, segment) in segments {
             let dir = format!("{OFFSETS_TOPIC}-{index}");
-            steps.push(Step::CreateDir(dir.clone()));
-            steps.push(Step::Replace(format!("{dir}/{PARTITION_METADATA}"), mark.clone()));
-            steps.push(Step::Replace(format!("{dir}/{:020}.log", 0), segment));
+            steps.push(FileOperation::CreateDir(dir.clone()));
+            steps.push(FileOperation::Replace(format!("{dir}/{PARTITION_METADATA}"), mark.clone()));
+            steps.push(FileOperation::Replace(format!("{dir}/{:020}.log", 0), segment));
         }
     }
     let identity =
         Identity { cluster_id: seed.cluster_id.to_string(), directory: founder.directory };
     let [_, meta, _] = member_format_steps(founder.id, identity);
     let ready = ringlog_properties(FORMAT_VERSION, "ready");
-    steps.extend([meta, Step::Replace(RINGLOG_PROPERTIES.into(), ready)]);
+    steps.extend([meta, FileOperation::Replace(RINGLOG_PROPERTIES.into(), ready)]);
     steps
 }

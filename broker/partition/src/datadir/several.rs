@@ -13,7 +13,7 @@ use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::Uuid;
 
 use super::stop::{DELETE_SUFFIX, FUTURE_SUFFIX, NAME_BYTES_MAX, delete_dir};
-use super::{Identity, Step};
+use super::{FileOperation, Identity};
 
 /// The private file that lists the directories of a broker that has several.
 pub const DIRECTORIES: &str = "ringlog.directories";
@@ -47,19 +47,19 @@ impl Listed {
     }
 
     /// The step that stores the list. A broker with one directory needs none.
-    pub fn step(list: &[Listed]) -> Step {
+    pub fn step(list: &[Listed]) -> FileOperation {
         let lines =
             list.iter().map(|Listed { id, path }| format!("{id} {}\n", path.replace('\n', " ")));
         match list {
-            [] | [_] => Step::Remove(DIRECTORIES.into()),
-            _ => Step::Replace(DIRECTORIES.into(), lines.collect::<String>().into_bytes()),
+            [] | [_] => FileOperation::Remove(DIRECTORIES.into()),
+            _ => FileOperation::Replace(DIRECTORIES.into(), lines.collect::<String>().into_bytes()),
         }
     }
 }
 
 /// The step that formats an empty directory which only holds logs.
-pub fn further_format_step(node_id: i32, identity: Identity) -> Step {
-    Step::Replace(META_PROPERTIES.into(), identity.meta_properties(node_id))
+pub fn further_format_step(node_id: i32, identity: Identity) -> FileOperation {
+    FileOperation::Replace(META_PROPERTIES.into(), identity.meta_properties(node_id))
 }
 
 /// The directories of one move. A crash between any two of its steps leaves one complete log.
@@ -117,7 +117,9 @@ mod tests {
     fn the_list_and_the_names_are_read_as_they_were_written() {
         let id = Uuid([7; 16]);
         let list = ["/a", "/with space"].map(|path| Listed { id, path: path.into() });
-        let Step::Replace(_, bytes) = Listed::step(&list) else { panic!("two need a list") };
+        let FileOperation::Replace(_, bytes) = Listed::step(&list) else {
+            panic!("two need a list")
+        };
         assert_eq!(Listed::parse(&bytes).unwrap(), list);
         assert!(Listed::parse(b"/a\n").is_err());
 

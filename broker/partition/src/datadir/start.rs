@@ -26,7 +26,9 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::records::MetadataRecord;
 
 use super::stop::{DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX, stray_dir};
-use super::{DataDirError, Entry, LOST_AND_FOUND, METADATA_DIR, Step, damaged, properties};
+use super::{
+    DataDirError, Entry, FileOperation, LOST_AND_FOUND, METADATA_DIR, damaged, properties,
+};
 
 /// Kafka's tiered storage keeps indexes here, beside the partitions.
 const REMOTE_INDEX_DIR: &str = "remote-log-index-cache";
@@ -70,7 +72,7 @@ pub struct Root {
     /// The last epoch and leader this node knew.
     pub quorum_state: Option<QuorumState>,
     /// Steps to run before any log is opened; they remove the clean-shutdown marker.
-    pub steps: Vec<Step>,
+    pub steps: Vec<FileOperation>,
     /// Warnings about files that were malformed and are treated as absent.
     pub warnings: Vec<String>,
 }
@@ -80,7 +82,7 @@ impl Root {
     /// that rewrite the files. Lines carry no topic id, so these may be left from a deleted topic
     /// of the same name. The steps must be durable before the directories are created: afterwards
     /// nothing shows that the lines are stale.
-    pub fn drop_stale_checkpoints(&mut self, live: &[LivePartition]) -> Vec<Step> {
+    pub fn drop_stale_checkpoints(&mut self, live: &[LivePartition]) -> Vec<FileOperation> {
         let files = [
             (HIGH_WATERMARK, &mut self.high_watermarks),
             (RECOVERY_POINT, &mut self.recovery_points),
@@ -94,7 +96,7 @@ impl Root {
                 checkpoint.offsets.remove(&(new.topic.clone(), new.partition));
             }
             if checkpoint.offsets.len() < lines {
-                steps.push(Step::Replace(name.into(), checkpoint.render().into_bytes()));
+                steps.push(FileOperation::Replace(name.into(), checkpoint.render().into_bytes()));
             }
         }
         steps
@@ -122,10 +124,10 @@ pub fn open(
     if meta.node_id != node_id {
         return Err(DataDirError::NodeId { found: meta.node_id, expected: node_id });
     }
-    let mut steps = vec![Step::Remove(CLEAN_SHUTDOWN.into())];
+    let mut steps = vec![FileOperation::Remove(CLEAN_SHUTDOWN.into())];
     if let (None, Some(id)) = (&meta.directory_id, spare_id) {
         meta.directory_id = Some(id.to_string());
-        steps.push(Step::Replace(META_PROPERTIES.into(), meta.render().into_bytes()));
+        steps.push(FileOperation::Replace(META_PROPERTIES.into(), meta.render().into_bytes()));
     }
     let directory = meta.directory_id.as_deref().and_then(|id| id.parse().ok());
     let directory =
@@ -260,7 +262,7 @@ pub struct Placement {
     /// Every partition that the image gives this node, ascending by topic's name and number.
     pub live: Vec<LivePartition>,
     /// Renames of directories that belong to no partition of this node, to `-stray`.
-    pub steps: Vec<Step>,
+    pub steps: Vec<FileOperation>,
 }
 
 /// Matches directories to the partitions that the image gives this node. `topic_ids` is what each
@@ -282,7 +284,7 @@ pub fn place(
             taken.insert(dir.as_str());
         } else {
             let stray = stray_dir(topic, *number, ids());
-            placement.steps.push(Step::Rename(dir.clone(), stray));
+            placement.steps.push(FileOperation::Rename(dir.clone(), stray));
         }
     }
     for topic in image.topics_by_name() {

@@ -13,7 +13,7 @@ use ringlog_storage::checkpoint::offsets::{
 use ringlog_storage::checkpoint::{CleanShutdown, OffsetCheckpoint};
 use ringlog_wire::Uuid;
 
-use super::Step;
+use super::FileOperation;
 
 /// The suffix of a deleted partition's directory.
 pub const DELETE_SUFFIX: &str = "-delete";
@@ -76,31 +76,35 @@ impl PartitionEnd {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StopPlan {
     /// The steps to run before the logs are closed.
-    pub before_close: Vec<Step>,
+    pub before_close: Vec<FileOperation>,
     /// The steps to run after every log is closed.
-    pub after_close: Vec<Step>,
+    pub after_close: Vec<FileOperation>,
 }
 
 /// Plans the files that a clean stop writes. `histories` writes the producer state that snapshots
 /// leave out. `broker_epoch` is `None` if a log has failed or was not fully loaded, and then no
 /// clean-shutdown marker is written.
-pub fn stop_plan(ends: &[PartitionEnd], histories: Step, broker_epoch: Option<i64>) -> StopPlan {
+pub fn stop_plan(
+    ends: &[PartitionEnd],
+    histories: FileOperation,
+    broker_epoch: Option<i64>,
+) -> StopPlan {
     let [high_watermarks, recovery_points, log_starts, cleaner_offsets] = checkpoint_steps(ends);
     let mut after_close = vec![recovery_points, log_starts, cleaner_offsets, histories];
     if let Some(broker_epoch) = broker_epoch {
         let marker = CleanShutdown { broker_epoch }.render();
-        after_close.push(Step::Replace(CLEAN_SHUTDOWN.into(), marker.into_bytes()));
+        after_close.push(FileOperation::Replace(CLEAN_SHUTDOWN.into(), marker.into_bytes()));
     }
     StopPlan { before_close: vec![high_watermarks], after_close }
 }
 
 /// The checkpoints: high watermarks, recovery points, log starts, cleaner offsets. Also written
 /// while running.
-pub fn checkpoint_steps(ends: &[PartitionEnd]) -> [Step; 4] {
+pub fn checkpoint_steps(ends: &[PartitionEnd]) -> [FileOperation; 4] {
     let step = |name: &str, offset: &dyn Fn(&PartitionEnd) -> Option<i64>| {
         let line = |end: &PartitionEnd| Some(((end.topic.clone(), end.partition), offset(end)?));
         let checkpoint = OffsetCheckpoint { offsets: ends.iter().filter_map(line).collect() };
-        Step::Replace(name.into(), checkpoint.render().into_bytes())
+        FileOperation::Replace(name.into(), checkpoint.render().into_bytes())
     };
     let inside_segment =
         |end: &PartitionEnd| (end.log_start > end.implied_start).then_some(end.log_start);

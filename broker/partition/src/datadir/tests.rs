@@ -48,19 +48,19 @@ impl Dir {
         Dir(names.iter().map(entry).collect())
     }
 
-    fn carry_out(&mut self, step: &Step) {
+    fn carry_out(&mut self, step: &FileOperation) {
         match step {
-            Step::CreateDir(path) => {
+            FileOperation::CreateDir(path) => {
                 self.0.entry(path.clone()).or_insert(None);
             }
-            Step::Replace(path, bytes) => {
+            FileOperation::Replace(path, bytes) => {
                 self.0.remove(&format!("{path}{TMP_SUFFIX}"));
                 self.0.insert(path.clone(), Some(bytes.clone()));
             }
-            Step::Remove(path) => {
+            FileOperation::Remove(path) => {
                 self.0.remove(path);
             }
-            Step::Rename(from, to) => {
+            FileOperation::Rename(from, to) => {
                 let moved = self.0.remove(from).expect("it is there");
                 self.0.insert(to.clone(), moved);
             }
@@ -68,8 +68,8 @@ impl Dir {
     }
 
     /// Simulates a crash during `step`. A replacement leaves half of its temporary file behind.
-    fn half(&mut self, step: &Step) {
-        if let Step::Replace(path, bytes) = step {
+    fn half(&mut self, step: &FileOperation) {
+        if let FileOperation::Replace(path, bytes) = step {
             self.0.insert(format!("{path}{TMP_SUFFIX}"), Some(bytes[..bytes.len() / 2].to_vec()));
         }
     }
@@ -158,9 +158,9 @@ fn what_came_into_an_unfinished_directory_is_not_touched() {
 #[test]
 fn the_files_of_formatting() {
     let steps = format_steps(NOW_MS, &node(), "lLfJmTdgQ3Gd5eBVDUgyIw");
-    let path = |step: &Step| match step {
-        Step::Replace(path, _) => path.clone(),
-        Step::CreateDir(path) => format!("{path}/"),
+    let path = |step: &FileOperation| match step {
+        FileOperation::Replace(path, _) => path.clone(),
+        FileOperation::CreateDir(path) => format!("{path}/"),
         other => panic!("{other:?}"),
     };
     assert_eq!(
@@ -218,7 +218,7 @@ fn a_root_after_a_clean_stop() {
     assert_eq!(root.clean, Some(17));
     assert_eq!((root.recovery_points, root.log_starts), (one(9), one(4)));
     assert_eq!((root.high_watermarks, root.warnings), (one(8), vec![]));
-    assert_eq!(root.steps, [Step::Remove(".kafka_cleanshutdown".into())]);
+    assert_eq!(root.steps, [FileOperation::Remove(".kafka_cleanshutdown".into())]);
     assert_eq!(root.quorum_state.map(|it| it.leader_epoch), Some(3));
 }
 
@@ -292,7 +292,7 @@ fn directories_find_their_partitions_and_the_rest_is_set_aside() {
         assert_eq!(live, [("t-0", exists[0]), ("t-1", exists[1])]);
         let stray = |dir: &&str| {
             let to = format!("{dir}.00000000000000010000000000000005-stray");
-            Step::Rename(dir.to_string(), to)
+            FileOperation::Rename(dir.to_string(), to)
         };
         assert_eq!(placed.steps, strays.iter().map(stray).collect::<Vec<_>>());
     };
@@ -315,9 +315,9 @@ fn a_clean_stop_writes_the_marker_last() {
         implied_start: 3,
         cleaner_offset: 6 * i64::from(partition),
     };
-    let replace = |path: &str, text: &str| Step::Replace(path.into(), text.into());
+    let replace = |path: &str, text: &str| FileOperation::Replace(path.into(), text.into());
     let ends = [end(0, 3), end(1, 4)];
-    let histories = Step::Replace(PRODUCER_HISTORIES.into(), vec![1]);
+    let histories = FileOperation::Replace(PRODUCER_HISTORIES.into(), vec![1]);
     let mut plan = stop_plan(&ends, histories.clone(), Some(17));
     assert_eq!(
         plan.before_close,

@@ -147,7 +147,7 @@ struct Link {
 
 /// What the caller has to do for a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum PushAction {
     /// Nothing.
     Wait,
     /// Send this header, which has no records.
@@ -432,12 +432,12 @@ impl Pusher {
         id: StreamId,
         partition: Option<&Partition<M>>,
         is_urgent: bool,
-    ) -> Step {
+    ) -> PushAction {
         let topic_partition = TopicPartition::from(id);
         let (Some(stream), Some(link)) =
             (self.streams.get_mut(topic_partition, link_id), self.links.get_mut(&link_id))
         else {
-            return Step::Wait;
+            return PushAction::Wait;
         };
         let follower = link.terms.node_id;
         let checked = partition.ok_or(ErrorCode::NotLeaderOrFollower).and_then(|partition| {
@@ -447,7 +447,7 @@ impl Pusher {
             Ok(partition) => partition,
             Err(code) => {
                 self.end(topic_partition, link_id);
-                return Step::Send(refusal(id, code, partition));
+                return PushAction::Send(refusal(id, code, partition));
             }
         };
         stream.is_in_sync = partition.is_in_sync(follower);
@@ -462,19 +462,19 @@ impl Pusher {
             link.reserve(stream, i64::MAX, bytes_max, 0);
             stream.state = State::Reading;
             let cursor = stream.cursor.filter(|_| upto == partition.log.end_offset());
-            return Step::Read { from, upto, bytes_max, cursor };
+            return PushAction::Read { from, upto, bytes_max, cursor };
         }
         let has_news = (stream.must_tell && !stream.is_in_sync)
             || (has_new_high_watermark && (stream.must_tell || is_urgent))
             || stream.sent_log_start != partition.log.log_start_offset();
         if has_news {
-            return Step::Send(stream.header(partition, None));
+            return PushAction::Send(stream.header(partition, None));
         }
         stream.must_tell = false;
-        Step::Wait
+        PushAction::Wait
     }
 
-    /// Ends a [`Step::Read`], and returns the header to send before the records. If `read` is
+    /// Ends a [`PushAction::Read`], and returns the header to send before the records. If `read` is
     /// `Ok(None)`, nothing could be read, and the caller must [wake](Pusher::wake) the stream
     /// later.
     pub fn read_done<M: Memory>(

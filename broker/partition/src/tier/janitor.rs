@@ -59,7 +59,7 @@ impl fmt::Display for JanitorProblem {
 
 /// The request in flight.
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum JanitorRequest {
     ListRoot,
     ListTopic(Uuid),
     /// The last of [`Round::partitions`].
@@ -88,7 +88,7 @@ struct Round {
 #[derive(Debug)]
 pub struct Janitor {
     round: Option<Round>,
-    in_flight: Option<Step>,
+    in_flight: Option<JanitorRequest>,
     /// When the next round begins, apart from this broker's delay.
     due_ms: i64,
     /// How many rounds have begun and succeeded since the start or the last trigger.
@@ -138,7 +138,7 @@ impl Janitor {
     pub fn poll(&mut self, view: &BrokerView<'_>) -> Option<Request> {
         match &mut self.in_flight {
             None => {}
-            Some(Step::DeleteSegments(count @ ..DELETIONS_MAX)) => {
+            Some(JanitorRequest::DeleteSegments(count @ ..DELETIONS_MAX)) => {
                 let deletion = self.round.as_mut()?.next_deletion()?;
                 *count += 1;
                 return Some(deletion);
@@ -159,7 +159,7 @@ impl Janitor {
         Some(request)
     }
 
-    fn begin_round(&mut self, view: &BrokerView<'_>) -> Option<(Step, Request)> {
+    fn begin_round(&mut self, view: &BrokerView<'_>) -> Option<(JanitorRequest, Request)> {
         let mut unfenced = view.image.brokers.values().filter(|broker| !broker.fenced);
         let rank = unfenced.position(|broker| broker.id == view.node_id)?;
         if view.now_ms - self.due_ms < rank as i64 * view.interval_ms {
@@ -168,7 +168,7 @@ impl Janitor {
         self.round = Some(Round::default());
         self.due_ms = i64::MAX;
         self.rounds = self.rounds.saturating_add(1);
-        Some((Step::ListRoot, Request::List { prefix: String::new() }))
+        Some((JanitorRequest::ListRoot, Request::List { prefix: String::new() }))
     }
 
     fn end_round(&mut self, view: &BrokerView<'_>) {
@@ -189,8 +189,8 @@ impl Janitor {
     /// `generation`.
     pub fn answered(&mut self, image: &Image, generation: u32, answer: Answer) {
         let (Some(step), Some(round)) = (self.in_flight.take(), &mut self.round) else { return };
-        if let Step::DeleteSegments(count @ 2..) = step {
-            self.in_flight = Some(Step::DeleteSegments(count - 1));
+        if let JanitorRequest::DeleteSegments(count @ 2..) = step {
+            self.in_flight = Some(JanitorRequest::DeleteSegments(count - 1));
         }
         if let Err(problem) = round.answered(image, generation, step, answer) {
             round.entries.clear();
@@ -205,60 +205,63 @@ impl Round {
         self.changes.pop_if(|change| matches!(change, Request::DeleteAll { .. }))
     }
 
-    fn next(&mut self, image: &Image) -> Option<(Step, Request)> {
+    fn next(&mut self, image: &Image) -> Option<(JanitorRequest, Request)> {
         if let Some(request) = self.next_deletion() {
-            return Some((Step::DeleteSegments(1), request));
+            return Some((JanitorRequest::DeleteSegments(1), request));
         }
         if let Some(request) = self.changes.pop() {
-            return Some((Step::ChangeManifest, request));
+            return Some((JanitorRequest::ChangeManifest, request));
         }
         if !self.entries.is_empty() {
             let topic_partition = self.partitions.pop()?;
             let request =
                 Request::get(Keys::new(topic_partition.topic, topic_partition.index).manifest());
-            return Some((Step::ReadManifest(topic_partition), request));
+            return Some((JanitorRequest::ReadManifest(topic_partition), request));
         }
         if let Some(&TopicPartition { topic, index }) = self.partitions.last() {
             let prefix = Keys::new(topic, index).prefix();
-            return Some((Step::ListPartition, Request::List { prefix }));
+            return Some((JanitorRequest::ListPartition, Request::List { prefix }));
         }
         let topic = std::iter::from_fn(|| self.topics.pop()).find(|id| is_obsolete(image, *id))?;
-        Some((Step::ListTopic(topic), Request::List { prefix: layout::topic_prefix(topic) }))
+        Some((
+            JanitorRequest::ListTopic(topic),
+            Request::List { prefix: layout::topic_prefix(topic) },
+        ))
     }
 
     fn answered(
         &mut self,
         image: &Image,
         generation: u32,
-        step: Step,
+        step: JanitorRequest,
         answer: Answer,
     ) -> Result<(), JanitorProblem> {
         let names = |answer: Answer| answer.map(Response::into_names);
         match step {
-            Step::ListRoot => {
+            JanitorRequest::ListRoot => {
                 let names = names(answer).map_err(JanitorProblem::Bucket)?;
                 self.topics = names.iter().filter_map(|it| layout::parse_topic(it)).collect();
             }
-            Step::ListTopic(topic) => {
+            JanitorRequest::ListTopic(topic) => {
                 let names = names(answer).map_err(JanitorProblem::Bucket)?;
                 let indexes = names.iter().filter_map(|it| layout::parse_partition(it));
                 self.partitions = indexes.map(|index| TopicPartition { topic, index }).collect();
             }
-            Step::ListPartition => {
+            JanitorRequest::ListPartition => {
                 let names = names(answer);
                 if !names.as_ref().is_ok_and(|names| !names.is_empty()) {
                     self.partitions.pop();
                 }
                 self.entries = names.map_err(JanitorProblem::Bucket)?;
             }
-            Step::ReadManifest(topic_partition) => {
+            JanitorRequest::ReadManifest(topic_partition) => {
                 let found = object_in(answer).map_err(JanitorProblem::Bucket)?;
                 let entries = std::mem::take(&mut self.entries);
                 self.changes = plan(image, generation, topic_partition, &entries, found)?;
                 self.changes.reverse();
             }
             // A put can fail by its own earlier attempt, so even that needs another round.
-            Step::ChangeManifest | Step::DeleteSegments(_) => {
+            JanitorRequest::ChangeManifest | JanitorRequest::DeleteSegments(_) => {
                 _ = answer.map_err(JanitorProblem::Bucket)?
             }
         }

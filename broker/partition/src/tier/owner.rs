@@ -253,7 +253,7 @@ pub struct BrokerView<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum BucketOwnershipStep {
     ReadOwner,
     ListRoot,
     Prove,
@@ -265,7 +265,7 @@ enum Step {
 /// One broker's knowledge of who owns the bucket. It has one request in flight at a time.
 #[derive(Debug)]
 pub struct Ownership {
-    step: Step,
+    step: BucketOwnershipStep,
     /// `None` once the store has passed.
     proof: Option<Proof>,
     /// When the next request is due. It is `None` while one is in flight, and for good once another
@@ -282,7 +282,7 @@ impl Ownership {
     /// The state of broker `node_id` at its start.
     pub fn new(node_id: i32, random: u64) -> Ownership {
         Ownership {
-            step: Step::ReadOwner,
+            step: BucketOwnershipStep::ReadOwner,
             proof: Some(Proof::new(node_id, random)),
             due_ms: Some(i64::MIN),
             generation: None,
@@ -309,16 +309,18 @@ impl Ownership {
     pub fn poll(&mut self, view: &BrokerView<'_>) -> Option<Request> {
         self.due_ms.take_if(|due_ms| *due_ms <= view.now_ms)?;
         Some(match self.step {
-            Step::ReadOwner => Request::get(OWNER_KEY.into()),
-            Step::ListRoot => Request::List { prefix: String::new() },
-            Step::Prove => self.proof.as_ref().expect("the proof is not complete").request(),
-            Step::CreateOwner => {
+            BucketOwnershipStep::ReadOwner => Request::get(OWNER_KEY.into()),
+            BucketOwnershipStep::ListRoot => Request::List { prefix: String::new() },
+            BucketOwnershipStep::Prove => {
+                self.proof.as_ref().expect("the proof is not complete").request()
+            }
+            BucketOwnershipStep::CreateOwner => {
                 let owner = Owner { cluster_id: view.image.cluster_id.to_string(), generation: 1 };
                 let bytes = manifest::encode(&owner);
                 Request::Put { key: OWNER_KEY.into(), bytes, condition: Condition::Absent }
             }
-            Step::ReadMembers { .. } => Request::get(MEMBERS_KEY.into()),
-            Step::WriteMembers { generation } => {
+            BucketOwnershipStep::ReadMembers { .. } => Request::get(MEMBERS_KEY.into()),
+            BucketOwnershipStep::WriteMembers { generation } => {
                 let ids = member_ids(view.image, MEMBERS_OF_A_KIND);
                 let members =
                     Members { generation, metadata_offset: view.image.applied.offset, ids };
@@ -334,7 +336,7 @@ impl Ownership {
             Ok(None) => {
                 self.problem = None;
                 self.failures = 0;
-                (Step::ReadOwner, Some(CHECK_INTERVALS * view.interval_ms))
+                (BucketOwnershipStep::ReadOwner, Some(CHECK_INTERVALS * view.interval_ms))
             }
             Err(problem) => {
                 let is_taken =
@@ -343,7 +345,10 @@ impl Ownership {
                 let pause_ms = (PAUSE_MS_MIN << self.failures.min(30)).min(PAUSE_MS_MAX);
                 self.problem = Some(problem);
                 self.failures = self.failures.saturating_add(1);
-                (Step::ReadOwner, (!is_taken).then_some(pause_ms.min(view.interval_ms)))
+                (
+                    BucketOwnershipStep::ReadOwner,
+                    (!is_taken).then_some(pause_ms.min(view.interval_ms)),
+                )
             }
         };
         self.step = step;
@@ -351,38 +356,50 @@ impl Ownership {
     }
 
     /// Returns `None` when the check is complete and the bucket is this cluster's.
-    fn next_step(&mut self, image: &Image, answer: Answer) -> Result<Option<Step>, OwnerProblem> {
+    fn next_step(
+        &mut self,
+        image: &Image,
+        answer: Answer,
+    ) -> Result<Option<BucketOwnershipStep>, OwnerProblem> {
         Ok(Some(match self.step {
-            Step::ReadOwner => match Owner::from_answer(answer)? {
+            BucketOwnershipStep::ReadOwner => match Owner::from_answer(answer)? {
                 None if self.generation.is_some() => return Err(OwnerProblem::Vanished),
-                None => Step::ListRoot,
+                None => BucketOwnershipStep::ListRoot,
                 Some(owner)
                     if *owner.cluster_id == *image.cluster_id
                         && self.generation.is_none_or(|known| known == owner.generation) =>
                 {
-                    Step::ReadMembers { generation: owner.generation }
+                    BucketOwnershipStep::ReadMembers { generation: owner.generation }
                 }
                 Some(owner) => return Err(OwnerProblem::Foreign(owner)),
             },
-            Step::ListRoot => {
+            BucketOwnershipStep::ListRoot => {
                 let names = answer.map_err(OwnerProblem::Bucket)?.into_names();
                 let mut topics = names.iter().filter_map(|entry| layout::parse_topic(entry));
                 if let Some(unknown) = topics.find(|id| image.topic(*id).is_none()) {
                     return Err(OwnerProblem::Unowned(unknown));
                 }
-                if self.proof.is_some() { Step::Prove } else { Step::CreateOwner }
+                if self.proof.is_some() {
+                    BucketOwnershipStep::Prove
+                } else {
+                    BucketOwnershipStep::CreateOwner
+                }
             }
-            Step::Prove => {
+            BucketOwnershipStep::Prove => {
                 if self.proof.as_mut().expect("the proof is not complete").answered(answer)? {
                     self.proof = None;
                 }
-                if self.proof.is_some() { Step::Prove } else { Step::ReadOwner }
+                if self.proof.is_some() {
+                    BucketOwnershipStep::Prove
+                } else {
+                    BucketOwnershipStep::ReadOwner
+                }
             }
-            Step::CreateOwner => match answer {
-                Ok(_) | Err(BucketError::ConditionFailed) => Step::ReadOwner,
+            BucketOwnershipStep::CreateOwner => match answer {
+                Ok(_) | Err(BucketError::ConditionFailed) => BucketOwnershipStep::ReadOwner,
                 Err(error) => return Err(OwnerProblem::Bucket(error)),
             },
-            Step::ReadMembers { generation } => {
+            BucketOwnershipStep::ReadMembers { generation } => {
                 let members = decode_answer::<Members>(MEMBERS_KEY, answer)?;
                 let members = members.filter(|it| it.generation == generation);
                 // A broker whose metadata lags may know none of the ids yet. That must not cost it
@@ -397,15 +414,15 @@ impl Ownership {
                 if ids.is_some_and(is_other) && !(is_newer && self.generation.is_some()) {
                     return Err(OwnerProblem::Refounded);
                 } else if self.proof.is_some() {
-                    Step::Prove
+                    BucketOwnershipStep::Prove
                 } else if !is_current {
-                    Step::WriteMembers { generation }
+                    BucketOwnershipStep::WriteMembers { generation }
                 } else {
                     self.generation = Some(generation);
                     return Ok(None);
                 }
             }
-            Step::WriteMembers { generation } => {
+            BucketOwnershipStep::WriteMembers { generation } => {
                 answer.map_err(OwnerProblem::Bucket)?;
                 self.generation = Some(generation);
                 return Ok(None);

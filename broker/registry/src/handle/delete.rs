@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use super::{Handler, Step, Stop};
+use super::{Handler, RegistryAction, Stop};
 use crate::error::{Error, refuse};
 use crate::record::{Key, Record, StoredVersion};
 use crate::request::Which;
 use crate::versions::{Show, Version};
 
 impl Handler<'_> {
-    pub(super) fn delete_subject(&self, subject: &str) -> Result<Step, Stop> {
+    pub(super) fn delete_subject(&self, subject: &str) -> Result<RegistryAction, Stop> {
         let last = self.version(subject, Which::Latest, Show::All)?;
         let is_live = self.versions.latest(subject, Show::Live).is_some();
         match (self.options.permanent, is_live) {
@@ -35,7 +35,11 @@ impl Handler<'_> {
         self.write(Some(subject), records, &numbers)
     }
 
-    pub(super) fn delete_version(&self, subject: &str, which: Which) -> Result<Step, Stop> {
+    pub(super) fn delete_version(
+        &self,
+        subject: &str,
+        which: Which,
+    ) -> Result<RegistryAction, Stop> {
         let show = if matches!(which, Which::Latest) { self.affected() } else { Show::All };
         let version = self.version(subject, which, show)?;
         let name = version.name;

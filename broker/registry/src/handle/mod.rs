@@ -25,7 +25,7 @@ const RECORD_FRAME_BYTES: usize = 16;
 
 /// What the caller has to do next for a request.
 #[derive(Debug)]
-pub enum Step {
+pub enum RegistryAction {
     /// Send this body with the status 200.
     Answer(String),
     /// Call [`Findings::learn`], and handle the request again.
@@ -69,8 +69,8 @@ fn ask<T>(task: Task, schema: Resolved) -> Result<T, Stop> {
     Err(Stop::Ask(Question { schema, task }))
 }
 
-fn answer(body: &impl Serialize) -> Result<Step, Stop> {
-    Ok(Step::Answer(to_json(body)))
+fn answer(body: &impl Serialize) -> Result<RegistryAction, Stop> {
+    Ok(RegistryAction::Answer(to_json(body)))
 }
 
 struct Handler<'a> {
@@ -88,7 +88,7 @@ impl Registry {
         request: &Request,
         allows: &dyn Fn(Right<'_>) -> bool,
         findings: &Findings,
-    ) -> Result<Step, Error> {
+    ) -> Result<RegistryAction, Error> {
         let options = &request.options;
         let handler =
             Handler { registry: self, versions: &self.versions, options, allows, findings };
@@ -97,7 +97,7 @@ impl Registry {
         }
         let step = match handler.dispatch(&request.call) {
             Ok(step) => Ok(step),
-            Err(Stop::Ask(question)) => Ok(Step::Ask(question)),
+            Err(Stop::Ask(question)) => Ok(RegistryAction::Ask(question)),
             Err(Stop::Refuse(error)) => Err(error),
         };
         if self.is_incomplete && !(request.is_by_id() && step.is_ok()) {
@@ -108,7 +108,7 @@ impl Registry {
 }
 
 impl<'a> Handler<'a> {
-    fn dispatch(&self, call: &Call) -> Result<Step, Stop> {
+    fn dispatch(&self, call: &Call) -> Result<RegistryAction, Stop> {
         match call {
             Call::Formats => answer(&[Format::Json, Format::Protobuf, Format::Avro]),
             Call::Contexts => answer(&["."]),
@@ -121,12 +121,14 @@ impl<'a> Handler<'a> {
         }
     }
 
-    fn dispatch_subject(&self, subject: &str, call: &SubjectCall) -> Result<Step, Stop> {
+    fn dispatch_subject(&self, subject: &str, call: &SubjectCall) -> Result<RegistryAction, Stop> {
         let version = |which: &Which| self.version(subject, *which, self.options.show());
         match call {
             SubjectCall::Versions => self.list_versions(subject),
             SubjectCall::Version(which) => self.get_version(version(which)?),
-            SubjectCall::Text(which) => self.text(version(which)?.entry).map(Step::Answer),
+            SubjectCall::Text(which) => {
+                self.text(version(which)?.entry).map(RegistryAction::Answer)
+            }
             SubjectCall::Referrers(which) => self.list_referrers(version(which)?),
             SubjectCall::LatestWithMetadata => self.get_by_metadata(subject),
             SubjectCall::LookUp(proposal) => self.look_up(subject, &proposal.schema),
@@ -137,7 +139,11 @@ impl<'a> Handler<'a> {
         }
     }
 
-    fn dispatch_settings(&self, subject: Option<&str>, call: &SettingsCall) -> Result<Step, Stop> {
+    fn dispatch_settings(
+        &self,
+        subject: Option<&str>,
+        call: &SettingsCall,
+    ) -> Result<RegistryAction, Stop> {
         match call {
             SettingsCall::GetConfig => answer(&self.get_config(subject)?),
             SettingsCall::SetConfig(update) => self.set_config(subject, update),
@@ -206,7 +212,7 @@ impl<'a> Handler<'a> {
         subject: Option<&str>,
         mut records: Vec<Record>,
         answer: &impl Serialize,
-    ) -> Result<Step, Stop> {
+    ) -> Result<RegistryAction, Stop> {
         self.require_understood(|it| it.subject.is_none() || it.subject.as_deref() == subject)?;
         let size = |it: &Record| it.key.len() + it.value.as_ref().map_or(0, Vec::len);
         let bytes: usize = records.iter().map(|it| RECORD_FRAME_BYTES + size(it)).sum();
@@ -218,6 +224,6 @@ impl<'a> Handler<'a> {
             );
         }
         records.extend(self.registry.preserve_highest_id());
-        Ok(Step::Write(Write { records, answer: to_json(answer) }))
+        Ok(RegistryAction::Write(Write { records, answer: to_json(answer) }))
     }
 }

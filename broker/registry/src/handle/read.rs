@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::{Handler, Step, Stop, answer, ask};
+use super::{Handler, RegistryAction, Stop, answer, ask};
 use crate::error::refuse;
 use crate::findings::Task;
 use crate::request::{IdCall, Which};
@@ -15,7 +15,7 @@ use crate::versions::{Entry, Show, Version};
 const LIST_BYTES_MAX: usize = 32 << 20;
 
 impl Handler<'_> {
-    pub(super) fn get_by_id(&self, id: SchemaId, call: IdCall) -> Result<Step, Stop> {
+    pub(super) fn get_by_id(&self, id: SchemaId, call: IdCall) -> Result<RegistryAction, Stop> {
         let Some(entry) = self.versions.schema(id) else {
             refuse!(SchemaNotFound, "Schema {id} not found.");
         };
@@ -25,13 +25,13 @@ impl Handler<'_> {
         let shown = self.readable_versions(id).filter(|it| self.options.show().includes(it));
         match call {
             IdCall::Schema => self.get_schema(entry),
-            IdCall::Text => self.text(entry).map(Step::Answer),
+            IdCall::Text => self.text(entry).map(RegistryAction::Answer),
             IdCall::Subjects => self.list(BTreeSet::from_iter(shown.map(|it| &it.name.subject))),
             IdCall::Versions => self.list(shown.map(|it| it.name)),
         }
     }
 
-    pub(super) fn get_by_guid(&self, guid: Guid) -> Result<Step, Stop> {
+    pub(super) fn get_by_guid(&self, guid: Guid) -> Result<RegistryAction, Stop> {
         let mut entries = self.versions.with_guid(guid);
         match entries.find(|entry| self.readable_versions(entry.id).next().is_some()) {
             Some(entry) => self.get_schema(entry),
@@ -43,7 +43,7 @@ impl Handler<'_> {
         self.versions.with_id(id).filter(move |it| self.may_read(&it.name.subject))
     }
 
-    fn get_schema(&self, entry: &Entry) -> Result<Step, Stop> {
+    fn get_schema(&self, entry: &Entry) -> Result<RegistryAction, Stop> {
         #[derive(Serialize)]
         struct Body {
             id: SchemaId,
@@ -55,13 +55,13 @@ impl Handler<'_> {
         answer(&Body { id: entry.id, guid: entry.guid, schema })
     }
 
-    pub(super) fn get_version(&self, version: Version<'_>) -> Result<Step, Stop> {
+    pub(super) fn get_version(&self, version: Version<'_>) -> Result<RegistryAction, Stop> {
         let mut registered = version.registered();
         registered.schema.text = self.text(version.entry)?;
         answer(&registered)
     }
 
-    pub(super) fn get_by_metadata(&self, subject: &str) -> Result<Step, Stop> {
+    pub(super) fn get_by_metadata(&self, subject: &str) -> Result<RegistryAction, Stop> {
         let has_properties = |version: &Version<'_>| {
             let mut wanted = self.options.keys.iter().zip(&self.options.values);
             let metadata = version.entry.schema.metadata.as_ref();
@@ -88,7 +88,7 @@ impl Handler<'_> {
         self.versions.subjects(&self.options.prefix).filter(move |it| self.may_read(it))
     }
 
-    pub(super) fn list_subjects(&self) -> Result<Step, Stop> {
+    pub(super) fn list_subjects(&self) -> Result<RegistryAction, Stop> {
         let is_live = |subject: &str| self.versions.latest(subject, Show::Live).is_some();
         self.list(self.readable_subjects().filter(|subject| match self.options.show() {
             Show::Live => is_live(subject),
@@ -97,7 +97,7 @@ impl Handler<'_> {
         }))
     }
 
-    pub(super) fn list_schemas(&self) -> Result<Step, Stop> {
+    pub(super) fn list_schemas(&self) -> Result<RegistryAction, Stop> {
         let show = self.options.show();
         let subjects = self.readable_subjects();
         if self.options.latest_only {
@@ -107,13 +107,13 @@ impl Handler<'_> {
         }
     }
 
-    pub(super) fn list_versions(&self, subject: &str) -> Result<Step, Stop> {
+    pub(super) fn list_versions(&self, subject: &str) -> Result<RegistryAction, Stop> {
         let show = self.options.show();
         self.version(subject, Which::Latest, if show == Show::Live { show } else { Show::All })?;
         self.list(self.versions.of(Some(subject), show).map(|it| it.name.version))
     }
 
-    pub(super) fn list_referrers(&self, version: Version<'_>) -> Result<Step, Stop> {
+    pub(super) fn list_referrers(&self, version: Version<'_>) -> Result<RegistryAction, Stop> {
         let referrers = self.versions.referrers(version.name);
         let shown = referrers.filter(|it| self.options.show().includes(it));
         let readable = shown.filter(|it| self.may_read(&it.name.subject));
@@ -121,7 +121,10 @@ impl Handler<'_> {
     }
 
     /// Answers with the requested page of a list.
-    fn list(&self, items: impl IntoIterator<Item = impl Serialize>) -> Result<Step, Stop> {
+    fn list(
+        &self,
+        items: impl IntoIterator<Item = impl Serialize>,
+    ) -> Result<RegistryAction, Stop> {
         let limit = self.options.limit.unwrap_or(usize::MAX);
         let mut body = String::from("[");
         for (index, item) in items.into_iter().skip(self.options.offset).take(limit).enumerate() {
@@ -135,6 +138,6 @@ impl Handler<'_> {
             body.push_str(&item);
         }
         body.push(']');
-        Ok(Step::Answer(body))
+        Ok(RegistryAction::Answer(body))
     }
 }

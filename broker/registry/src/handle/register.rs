@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Handler, Step, Stop, Verdict, answer, ask};
+use super::{Handler, RegistryAction, Stop, Verdict, answer, ask};
 use crate::error::{Error, refuse};
 use crate::findings::{Parsed, Task};
 use crate::record::{Key, Record};
@@ -24,7 +24,7 @@ enum Search<'a> {
 }
 
 impl<'a> Handler<'a> {
-    pub(super) fn look_up(&self, subject: &str, schema: &Schema) -> Result<Step, Stop> {
+    pub(super) fn look_up(&self, subject: &str, schema: &Schema) -> Result<RegistryAction, Stop> {
         let show = self.options.show();
         self.version(subject, Which::Latest, show)?;
         match self.search(subject, schema, show)? {
@@ -38,12 +38,16 @@ impl<'a> Handler<'a> {
         subject: &str,
         schema: &Schema,
         which: Option<Which>,
-    ) -> Result<Step, Stop> {
+    ) -> Result<RegistryAction, Stop> {
         let messages = self.problems(subject, schema, which)?;
         answer(&Verdict { is_compatible: messages.is_empty(), messages })
     }
 
-    pub(super) fn register(&self, subject: &str, proposal: &Proposal) -> Result<Step, Stop> {
+    pub(super) fn register(
+        &self,
+        subject: &str,
+        proposal: &Proposal,
+    ) -> Result<RegistryAction, Stop> {
         let is_import = self.registry.mode(Some(subject)) == Mode::Import;
         if is_import && let Some(id) = proposal.id {
             return self.import(subject, proposal, id);
@@ -79,7 +83,12 @@ impl<'a> Handler<'a> {
     }
 
     /// Stores a text exactly as another registry had it, which keeps its GUID.
-    fn import(&self, subject: &str, proposal: &Proposal, id: SchemaId) -> Result<Step, Stop> {
+    fn import(
+        &self,
+        subject: &str,
+        proposal: &Proposal,
+        id: SchemaId,
+    ) -> Result<RegistryAction, Stop> {
         // All subjects share the ids, and one high id would use them up.
         self.require(Right::ConfigureCluster)?;
         let mut schema = proposal.schema.clone();
@@ -110,7 +119,13 @@ impl<'a> Handler<'a> {
         }
     }
 
-    fn add(&self, subject: &str, version: i32, id: SchemaId, schema: Schema) -> Result<Step, Stop> {
+    fn add(
+        &self,
+        subject: &str,
+        version: i32,
+        id: SchemaId,
+        schema: Schema,
+    ) -> Result<RegistryAction, Stop> {
         self.require_room()?;
         if schema.rule_set.is_some() {
             let feature = "data rules, which this schema or the subject's latest version has";

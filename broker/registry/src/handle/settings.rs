@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Handler, Step, Stop};
+use super::{Handler, RegistryAction, Stop};
 use crate::error::{Error, refuse};
 use crate::record::{Key, Record};
 use crate::settings::{Config, Mode, StoredMode};
@@ -17,7 +17,11 @@ impl Handler<'_> {
         Ok(self.registry.config(subject))
     }
 
-    pub(super) fn set_config(&self, subject: Option<&str>, update: &Config) -> Result<Step, Stop> {
+    pub(super) fn set_config(
+        &self,
+        subject: Option<&str>,
+        update: &Config,
+    ) -> Result<RegistryAction, Stop> {
         self.require_writable(subject)?;
         self.require_room()?;
         let mut config = self.registry.own_config(subject).cloned().unwrap_or_default();
@@ -36,7 +40,7 @@ impl Handler<'_> {
         self.write(subject, vec![Record::new(&Key::config(subject), &config)], &changed)
     }
 
-    pub(super) fn delete_config(&self, subject: Option<&str>) -> Result<Step, Stop> {
+    pub(super) fn delete_config(&self, subject: Option<&str>) -> Result<RegistryAction, Stop> {
         self.require_writable(subject)?;
         let previous = self.get_config(subject)?;
         self.write(subject, self.registry.tombstones(&Key::config(subject)), &previous)
@@ -50,7 +54,11 @@ impl Handler<'_> {
         Ok(json!({ "mode": self.registry.mode(subject) }))
     }
 
-    pub(super) fn set_mode(&self, subject: Option<&str>, mode: Mode) -> Result<Step, Stop> {
+    pub(super) fn set_mode(
+        &self,
+        subject: Option<&str>,
+        mode: Mode,
+    ) -> Result<RegistryAction, Stop> {
         let starts_import = mode == Mode::Import && self.registry.mode(subject) != Mode::Import;
         let has_versions = self.versions.of(subject, Show::Live).next().is_some();
         if starts_import && has_versions && !self.options.force {
@@ -66,7 +74,7 @@ impl Handler<'_> {
         self.write(subject, vec![record], &json!({ "mode": mode }))
     }
 
-    pub(super) fn delete_mode(&self, subject: Option<&str>) -> Result<Step, Stop> {
+    pub(super) fn delete_mode(&self, subject: Option<&str>) -> Result<RegistryAction, Stop> {
         let previous = self.get_mode(subject)?;
         self.write(subject, self.registry.tombstones(&Key::mode(subject)), &previous)
     }

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::{
-    Code, Error, Findings, Parser, Record, Registry, Request, Resolved, Right, Step, Texts,
+    Code, Error, Findings, Parser, Record, Registry, RegistryAction, Request, Resolved, Right,
+    Texts,
 };
 
 /// A format whose schemas are lists of words. A reader needs all its words from the writer, and
@@ -104,9 +105,9 @@ impl Node {
         let mut findings = Findings::default();
         let answer = loop {
             match self.registry.handle(&request, allows, &findings)? {
-                Step::Answer(answer) => break answer,
-                Step::Ask(question) => findings.learn(question, &mut Words)?,
-                Step::Write(write) => {
+                RegistryAction::Answer(answer) => break answer,
+                RegistryAction::Ask(question) => findings.learn(question, &mut Words)?,
+                RegistryAction::Write(write) => {
                     log.append(write.records);
                     break write.answer;
                 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 
 use super::{Log, Node, Words, request};
-use crate::{Findings, Registered, Request, SchemaId, Step, Write};
+use crate::{Findings, Registered, RegistryAction, Request, SchemaId, Write};
 
 const SEEDS: u64 = 20;
 const STEPS: usize = 3000;
@@ -74,11 +74,11 @@ impl World {
             random_request(rng)
         });
         match node.registry.handle(current, &|_| true, findings) {
-            Ok(Step::Ask(question)) => findings.learn(question, &mut Words).unwrap(),
-            Ok(Step::Write(write)) => {
+            Ok(RegistryAction::Ask(question)) => findings.learn(question, &mut Words).unwrap(),
+            Ok(RegistryAction::Write(write)) => {
                 self.in_flight.push(Append { proposer: index, expected_end: node.end, write });
             }
-            Ok(Step::Answer(answer)) => {
+            Ok(RegistryAction::Answer(answer)) => {
                 *request = None;
                 self.observe(&answer);
             }

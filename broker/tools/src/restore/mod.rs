@@ -23,7 +23,7 @@ use ringlog_metadata::bootstrap;
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::{DataDirError, Entry, Identity, Kind, Step, User};
+use ringlog_partition::datadir::{DataDirError, Entry, FileOperation, Identity, Kind, User};
 use ringlog_partition::tier::bucket::{BucketError, Condition, Request, Version};
 use ringlog_partition::tier::manifest;
 use ringlog_partition::tier::owner::{OWNER_KEY, Owner};
@@ -34,7 +34,7 @@ use ringlog_wire::Uuid;
 use self::survey::{Found, Mode, Survey};
 
 /// Performs one step in the data directory, in the same way as a node does.
-pub type CarryOut = fn(&DataDir, &Step) -> std::io::Result<()>;
+pub type CarryOut = fn(&DataDir, &FileOperation) -> std::io::Result<()>;
 
 /// Restores the cluster of the bucket in `config` into this node's data directory, if
 /// `is_confirmed`. `brokers` are the ids that get replicas, by default those of the voters. Returns
@@ -175,7 +175,7 @@ fn check_directory(data: &DataDir) -> anyhow::Result<bool> {
     }
 }
 
-fn run_steps(data: &DataDir, carry_out: CarryOut, steps: &[Step]) -> anyhow::Result<()> {
+fn run_steps(data: &DataDir, carry_out: CarryOut, steps: &[FileOperation]) -> anyhow::Result<()> {
     let run = |step| carry_out(data, step).with_context(|| step.path().to_string());
     steps.iter().try_for_each(run)
 }
@@ -190,7 +190,7 @@ fn begin(data: &DataDir, carry_out: CarryOut) -> anyhow::Result<()> {
 }
 
 /// The steps that write the metadata and the committed offsets, and then remove the mark.
-fn final_steps(found: &Found, new: &NewCluster, wall_ms: i64) -> Vec<Step> {
+fn final_steps(found: &Found, new: &NewCluster, wall_ms: i64) -> Vec<FileOperation> {
     let topic = found.seed.topic_named(OFFSETS_TOPIC);
     let filled = found.offsets.iter().filter(|it| !it.entries.is_empty());
     let segments = filled.filter_map(|it| {

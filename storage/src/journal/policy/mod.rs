@@ -120,7 +120,7 @@ pub struct Placement {
 /// What follows when an operation of a group has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
-pub enum Step {
+pub enum JournalGroupProgress {
     /// Other writes are still in flight.
     Wait,
     /// The owner has to flush the journal, and then call [`Policy::operation_done`] again.
@@ -599,23 +599,23 @@ impl<T: LogTable> Policy<T> {
     }
 
     /// A submitted write or the flush has ended.
-    pub fn operation_done(&mut self, now: Instant, logs: &mut T) -> Step {
+    pub fn operation_done(&mut self, now: Instant, logs: &mut T) -> JournalGroupProgress {
         match self.phase {
             Phase::Idle | Phase::Building => panic!("only a sealed group has completions"),
             Phase::Writing => {
                 self.group.writes_in_flight -= 1;
                 if self.group.writes_in_flight > 0 {
-                    return Step::Wait;
+                    return JournalGroupProgress::Wait;
                 }
                 if self.kind == Kind::Flushed && !self.has_setback() {
                     self.phase = Phase::Flushing;
-                    return Step::Flush;
+                    return JournalGroupProgress::Flush;
                 }
             }
             Phase::Flushing => {}
         }
         self.end_group(now, logs);
-        Step::Ended
+        JournalGroupProgress::Ended
     }
 
     fn end_group(&mut self, now: Instant, logs: &mut T) {

@@ -196,7 +196,7 @@ impl Bench {
         self.policy.seal_group(self.now, &mut self.logs);
     }
 
-    fn done(&mut self) -> Step {
+    fn done(&mut self) -> JournalGroupProgress {
         self.policy.operation_done(self.now, &mut self.logs)
     }
 
@@ -258,7 +258,9 @@ fn a_flush_follows_the_last_write_and_the_next_group_waits_for_it() {
     let mut bench = Bench::new(Kind::Flushed, 2);
     bench.journal(0, FRAME_BYTES_MAX as u64 + 100);
     assert_eq!(bench.produce(1, 10), Route::Journal);
-    for step in [Step::Wait, Step::Flush, Step::Ended] {
+    for step in
+        [JournalGroupProgress::Wait, JournalGroupProgress::Flush, JournalGroupProgress::Ended]
+    {
         assert!(!bench.is_durable(0));
         assert!(!bench.policy.is_group_due());
         assert_eq!(bench.done(), step);
@@ -275,7 +277,7 @@ fn a_cached_journal_of_one_of_several_disks_has_no_overlapping_writes_and_no_flu
     assert_eq!(bench.produce(0, 1), Route::Segment(Bypass::NoJournal));
     bench.turn(Duration::ZERO);
     bench.journal(0, 200);
-    assert_eq!(bench.done(), Step::Ended);
+    assert_eq!(bench.done(), JournalGroupProgress::Ended);
     assert!(bench.is_durable(0));
     assert_eq!(bench.journal(0, FRAME_BYTES_MAX as u64 + 100)[0].padding, 0);
 }
@@ -399,10 +401,10 @@ fn the_flushed_journal_stays_closed_after_a_failed_write_or_flush() {
         let mut bench = Bench::new(Kind::Flushed, 1);
         bench.journal(0, 200);
         if write_succeeds {
-            assert_eq!(bench.done(), Step::Flush);
+            assert_eq!(bench.done(), JournalGroupProgress::Flush);
         }
         assert!(bench.policy.operation_failed());
-        assert_eq!(bench.done(), Step::Ended);
+        assert_eq!(bench.done(), JournalGroupProgress::Ended);
         assert!(!bench.is_durable(0));
         bench.turn(1000 * ERROR_PAUSE);
         assert_eq!(bench.route(0), Route::Segment(Bypass::JournalFailed));
@@ -417,7 +419,10 @@ fn padding_completes_a_new_page_or_grows_the_flushed_file() {
     let mut bench = Bench::new(Kind::Flushed, 1);
     for written in [64 << 10, 4096] {
         assert_eq!(bench.journal(0, 200)[0].padding, written - 200);
-        assert_eq!([bench.done(), bench.done()], [Step::Flush, Step::Ended]);
+        assert_eq!(
+            [bench.done(), bench.done()],
+            [JournalGroupProgress::Flush, JournalGroupProgress::Ended]
+        );
     }
 }
 
@@ -597,7 +602,7 @@ fn logs_do_not_wait_for_a_late_write_to_the_page_cache() {
         bench.store(key);
         assert!(bench.is_durable(key));
     }
-    assert_eq!(bench.done(), Step::Ended);
+    assert_eq!(bench.done(), JournalGroupProgress::Ended);
     bench.turn(Duration::ZERO);
     assert_eq!(bench.produce(0, 1), Route::Journal);
 }

@@ -80,7 +80,7 @@ pub enum Event {
 
 /// What the caller does about a frame that was not admitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Step {
+pub struct LoginOutcome {
     /// The whole frame to send. It is empty if the client gets nothing.
     pub reply: Vec<u8>,
     /// Whether the connection ends. The caller then reads no more, waits for
@@ -189,11 +189,11 @@ impl Login {
     }
 
     /// Handles a frame, without its size, that [`Login::admits`] has not admitted.
-    pub fn advance(&mut self, context: &mut LoginContext<'_>, frame: &[u8]) -> Step {
+    pub fn advance(&mut self, context: &mut LoginContext<'_>, frame: &[u8]) -> LoginOutcome {
         let prefix = header::parse_prefix(frame).ok();
         let is_handshake = prefix.is_some_and(|it| it.key == sasl_handshake::API.key);
         match (std::mem::replace(&mut self.state, State::Ended), &self.session) {
-            (State::Ended, _) => Step { closes: true, ..Step::default() },
+            (State::Ended, _) => LoginOutcome { closes: true, ..LoginOutcome::default() },
             (State::Exchanging { mechanism, are_bare: true, expected }, _) => {
                 self.exchange(context, mechanism, expected, None, frame)
             }
@@ -212,7 +212,7 @@ impl Login {
                 if !is_handshake || context.now_ms < session.renewable_from_ms =>
             {
                 let event = Some(Event::SessionExpired(session.principal.clone()));
-                Step { reply: Vec::new(), closes: true, event }
+                LoginOutcome { reply: Vec::new(), closes: true, event }
             }
             _ => match prefix.zip(read(&sasl_handshake::API, frame)) {
                 Some((prefix, request)) => self.handshake(prefix, &request),
@@ -241,7 +241,7 @@ impl Login {
         Some(self.failure(format!("the client has not logged in within {limit_ms} ms")))
     }
 
-    fn handshake(&mut self, prefix: RequestPrefix, request: &SaslHandshakeRequest) -> Step {
+    fn handshake(&mut self, prefix: RequestPrefix, request: &SaslHandshakeRequest) -> LoginOutcome {
         let offered = &self.settings.mechanisms;
         let reply = |error_code| {
             let mechanisms = offered.iter().map(Mechanism::to_string).collect();
@@ -257,7 +257,7 @@ impl Login {
         let are_bare = prefix.version == 0;
         let expected = Expected::First;
         self.state = State::Exchanging { mechanism, are_bare, expected };
-        Step { reply: reply(ErrorCode::None), ..Step::default() }
+        LoginOutcome { reply: reply(ErrorCode::None), ..LoginOutcome::default() }
     }
 
     /// Handles one message of the mechanism. `request` is `None` if the message is bare.
@@ -268,7 +268,7 @@ impl Login {
         expected: Expected,
         request: Option<RequestPrefix>,
         message: &[u8],
-    ) -> Step {
+    ) -> LoginOutcome {
         let reply = |auth_bytes: Vec<u8>, session_lifetime_ms| match request {
             None => framed(|out| out.extend(auth_bytes)),
             Some(prefix) => {
@@ -285,7 +285,11 @@ impl Login {
                 Err(Refusal::public("A re-authentication cannot change the SASL mechanism"))
             }
             (_, Expected::Confirmation) => {
-                return Step { reply: refuse(bearer::REFUSAL.into()), closes: true, event: None };
+                return LoginOutcome {
+                    reply: refuse(bearer::REFUSAL.into()),
+                    closes: true,
+                    event: None,
+                };
             }
             (_, Expected::ScramProof(challenge)) => challenge.check(context, message),
             (Mechanism::Plain, Expected::First) => plain::check(credentials, message),
@@ -303,19 +307,23 @@ impl Login {
         };
         let refusal = match progress {
             Ok(Progress::Challenge(bytes)) => {
-                return Step { reply: reply(bytes, 0), ..Step::default() };
+                return LoginOutcome { reply: reply(bytes, 0), ..LoginOutcome::default() };
             }
             Ok(Progress::TokenRefused(why)) => {
                 let are_bare = request.is_none();
                 let expected = Expected::Confirmation;
                 self.state = State::Exchanging { mechanism, are_bare, expected };
                 let event = Some(self.failure(format!("{mechanism}: {why}")));
-                return Step { reply: reply(bearer::REFUSAL.into(), 0), closes: false, event };
+                return LoginOutcome {
+                    reply: reply(bearer::REFUSAL.into(), 0),
+                    closes: false,
+                    event,
+                };
             }
             Ok(Progress::Done(identity, bytes)) => match self.begin(context, mechanism, identity) {
                 Ok((event, lifetime_ms)) => {
                     let reply = reply(bytes, lifetime_ms);
-                    return Step { reply, closes: false, event: Some(event) };
+                    return LoginOutcome { reply, closes: false, event: Some(event) };
                 }
                 Err(refusal) => refusal,
             },
@@ -357,8 +365,8 @@ impl Login {
         if self.session.is_some() { Event::RenewalFailed(why) } else { Event::Failed(why) }
     }
 
-    fn fail(&self, reply: Vec<u8>, why: String) -> Step {
-        Step { reply, closes: true, event: Some(self.failure(why)) }
+    fn fail(&self, reply: Vec<u8>, why: String) -> LoginOutcome {
+        LoginOutcome { reply, closes: true, event: Some(self.failure(why)) }
     }
 }
 

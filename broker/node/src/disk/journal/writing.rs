@@ -13,7 +13,7 @@ use ringlog_shard::fs::File;
 use ringlog_storage::Extent;
 use ringlog_storage::journal::{
     ENTRY_HEADER_BYTES, Entry, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FileAction, FileJob,
-    FrameBuilder, Name, Placement, Policy, Step, WriteMode,
+    FrameBuilder, JournalGroupProgress, Name, Placement, Policy, WriteMode,
 };
 
 use crate::context::Context;
@@ -145,11 +145,11 @@ impl Journal {
             self.failed(cx, &error);
         }
         match self.policy.operation_done(cx.core.now(), cx.logs) {
-            Step::Flush => {
+            JournalGroupProgress::Flush => {
                 let token = self.begin_operation(cx, DiskKindOf::Flush);
                 cx.core.sync(&self.file, token);
             }
-            Step::Wait | Step::Ended => {}
+            JournalGroupProgress::Wait | JournalGroupProgress::Ended => {}
         }
     }
 

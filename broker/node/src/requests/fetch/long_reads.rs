@@ -27,7 +27,7 @@ pub(super) struct LongRead {
 }
 
 /// What follows the read of one buffer.
-pub(super) enum Step {
+pub(super) enum LongReadProgress {
     Read(LongRead, Box<ColdRead>),
     Done(Result<Vec<Slice>, ErrorCode>),
 }
@@ -57,21 +57,21 @@ impl LongRead {
         cx: &Context<'_>,
         result: Result<Vec<Slice>, ErrorCode>,
         deadline: Instant,
-    ) -> Step {
+    ) -> LongReadProgress {
         let is_first = self.slices.is_empty();
         if !is_first && cx.logs.is_retired(Segment { log_key: self.log_key, file: self.file }) {
-            return Step::Done(Ok(Vec::new()));
+            return LongReadProgress::Done(Ok(Vec::new()));
         }
         let wanted = self.purpose.range().map_or(0, |(.., bytes_max)| bytes_max);
         let last = outlines(result.iter().flatten().map(|slice| &slice[..])).last();
         let Some(last) = last.filter(|it| it.bytes.end <= wanted) else {
             // If a later buffer has an error or a large batch, the next fetch begins with it.
-            return Step::Done(if is_first { result } else { Ok(self.slices) });
+            return LongReadProgress::Done(if is_first { result } else { Ok(self.slices) });
         };
         self.slices.extend(result.unwrap_or_default());
         match self.next(cx, &last).filter(|_| cx.core.now() < deadline) {
-            Some(next) => Step::Read(self, Box::new(next)),
-            None => Step::Done(Ok(self.slices)),
+            Some(next) => LongReadProgress::Read(self, Box::new(next)),
+            None => LongReadProgress::Done(Ok(self.slices)),
         }
     }
 }

@@ -7,7 +7,7 @@ use ringlog_wire::batch::Run;
 use ringlog_wire::link::{Action, Entry, Push, Terms};
 
 use super::*;
-use crate::replica::pusher::{BUSY_PUSHES, LinkId, Pusher, Step};
+use crate::replica::pusher::{BUSY_PUSHES, LinkId, PushAction, Pusher};
 use crate::replica::receiver::Receiver;
 use crate::replica::schedule::Schedule;
 
@@ -72,7 +72,9 @@ impl Leading {
         let mut counts = vec![0; self.benches.len()];
         while let Some((link, id, ..)) = self.pusher.next_turn() {
             let partition = &mut self.benches[id.index as usize].partition;
-            if let Step::Read { from, .. } = self.pusher.step(link, id, Some(partition), false) {
+            if let PushAction::Read { from, .. } =
+                self.pusher.step(link, id, Some(partition), false)
+            {
                 let read =
                     Ok(Some(Run { end_offset: from + 1, bytes: PUSH_BYTES, headers_crc: 0 }));
                 self.pusher
