@@ -95,7 +95,7 @@ impl Requester {
 /// The client of a fetch on a broker with an authorizer. Every pass judges it anew, so a fetch that
 /// waits gets no records after its right is revoked.
 #[derive(Debug)]
-pub struct Claimant {
+pub struct FetchPrincipal {
     /// Who the client is.
     pub subject: Subject,
     is_follower: bool,
@@ -104,13 +104,17 @@ pub struct Claimant {
     is_repair: bool,
 }
 
-impl Claimant {
+impl FetchPrincipal {
     /// The client of a request, or `None` if the broker has no authorizer.
     #[inline]
-    pub fn of(world: &World, request: &Request<'_>, view: &RequestView<'_>) -> Option<Claimant> {
+    pub fn of(
+        world: &World,
+        request: &Request<'_>,
+        view: &RequestView<'_>,
+    ) -> Option<FetchPrincipal> {
         let subject = world.policy().guard(request).subject()?;
         let is_repair = view.cluster_id() == Some(&*world.image.cluster_id);
-        Some(Claimant { subject, is_follower: view.replica_id() >= 0, is_repair })
+        Some(FetchPrincipal { subject, is_follower: view.replica_id() >= 0, is_repair })
     }
 
     /// The right that lets the client read a topic.
@@ -315,7 +319,7 @@ pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, Outcome> {
 
 /// Lists the partitions of a request without a session. As in Kafka, a partition that is listed
 /// twice keeps its first position and takes the parameters of its last entry.
-pub fn plan(world: &World, view: &RequestView<'_>, claimant: Option<&Claimant>) -> Planned {
+pub fn plan(world: &World, view: &RequestView<'_>, principal: Option<&FetchPrincipal>) -> Planned {
     let (mut topics, mut fetches): Planned = Default::default();
     let by_id = view.version() >= 13;
     let count: usize = view.topics().map(|topic| topic.partitions().len()).sum();
@@ -326,7 +330,7 @@ pub fn plan(world: &World, view: &RequestView<'_>, claimant: Option<&Claimant>) 
         let mut name = topic_name(world, &view, by_id);
         // Duplicates of a forbidden name must not show whether it exists.
         let topic =
-            topic.filter(|_| by_id || claimant.is_none_or(|it| it.may_read(world, view.name)));
+            topic.filter(|_| by_id || principal.is_none_or(|it| it.may_read(world, view.name)));
         if topic.is_none() && name.id != view.topic_id {
             name = Arc::new(TopicName { name: view.name.into(), id: view.topic_id });
         }

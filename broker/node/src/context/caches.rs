@@ -12,7 +12,7 @@ use std::time::Duration;
 use ringlog_partition::slab::LogKey;
 
 use crate::context::Context;
-use crate::context::logs::Hosted;
+use crate::context::logs::LocalReplica;
 use crate::files::read::{READ_BYTES_MAX, READING_SHARE};
 use crate::memory::account::Use;
 
@@ -85,7 +85,8 @@ pub fn limit_indexes(cx: &mut Context<'_>) {
     if cx.logs.index_bytes <= allowed || cx.world.stopping {
         return;
     }
-    let size = |(log_key, it): (LogKey, &Hosted)| (log_key, it.partition.log.active_index_bytes());
+    let size =
+        |(log_key, it): (LogKey, &LocalReplica)| (log_key, it.partition.log.active_index_bytes());
     let mut active: Vec<_> = partitions(cx).map(size).collect();
     let mut total: usize = active.iter().map(|(_, bytes)| bytes).sum();
     active.sort_by_key(|(_, bytes)| Reverse(*bytes));
@@ -119,8 +120,9 @@ pub fn evict_indexes(cx: &mut Context<'_>, spared: Option<LogKey>) {
     }
 }
 
-fn partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (LogKey, &'a Hosted)> {
+fn partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (LogKey, &'a LocalReplica)> {
     let logs = &*cx.logs;
-    logs.keys()
-        .filter_map(|log_key| Some((log_key, logs.get(log_key).filter(|hosted| !hosted.deleted)?)))
+    logs.keys().filter_map(|log_key| {
+        Some((log_key, logs.get(log_key).filter(|replica| !replica.deleted)?))
+    })
 }

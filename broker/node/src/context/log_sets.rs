@@ -4,7 +4,7 @@
 //! Invariant: whether a log is in a set depends only on the log itself, and not on the time. So
 //! [`Logs::review`](super::logs::Logs::review) keeps the sets right by looking at the changed logs.
 
-use crate::context::logs::Hosted;
+use crate::context::logs::LocalReplica;
 
 /// A reason for periodic work to look at a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,16 +45,16 @@ impl LogSet {
     ];
 
     /// Whether a log belongs in this set.
-    pub fn includes(self, hosted: &Hosted) -> bool {
-        let partition = &hosted.partition;
+    pub fn includes(self, replica: &LocalReplica) -> bool {
+        let partition = &replica.partition;
         let log = &partition.log;
         match self {
             LogSet::Failed => log.is_failed(),
             LogSet::NotDurable => log.durable_offset() < log.end_offset(),
-            LogSet::Unreported => hosted.has_unreported_offsets() || hosted.has_unsaved_start(),
+            LogSet::Unreported => replica.has_unreported_offsets() || replica.has_unsaved_start(),
             LogSet::UnreportedHighWatermark => {
                 let is_replicated = !partition.is_leader() || !partition.followers().is_empty();
-                is_replicated && hosted.reported.high_watermark != partition.high_watermark()
+                is_replicated && replica.reported.high_watermark != partition.high_watermark()
             }
             LogSet::AwaitingFollowers => partition.needs_follower_check(),
             LogSet::Compacted => log.config().cleanup.compact,

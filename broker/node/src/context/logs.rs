@@ -44,11 +44,11 @@ struct Reviewed {
 }
 
 impl Reviewed {
-    fn of(hosted: &Hosted) -> Reviewed {
-        let log = &hosted.partition.log;
+    fn of(replica: &LocalReplica) -> Reviewed {
+        let log = &replica.partition.log;
         Reviewed {
-            is_in_set: LogSet::ALL.map(|set| set.includes(hosted)),
-            index_bytes: if hosted.deleted { 0 } else { log.index_bytes() },
+            is_in_set: LogSet::ALL.map(|set| set.includes(replica)),
+            index_bytes: if replica.deleted { 0 } else { log.index_bytes() },
             unwritten_bytes: log.unwritten_bytes(),
         }
     }
@@ -64,7 +64,7 @@ pub enum MoveStep {
 }
 
 /// A partition and the handles of its open segments.
-pub struct Hosted {
+pub struct LocalReplica {
     /// The partition.
     pub partition: Partition<LogMemory>,
     /// The partition's topic id and index.
@@ -112,13 +112,13 @@ pub struct Hosted {
     pub reported: Reported,
 }
 
-impl Hosted {
+impl LocalReplica {
     pub fn new(
         topic_partition: TopicPartition,
         dir: DirIndex,
         partition: Partition<LogMemory>,
-    ) -> Hosted {
-        Hosted {
+    ) -> LocalReplica {
+        LocalReplica {
             partition,
             topic_partition,
             dir,
@@ -211,13 +211,13 @@ pub struct DirSums {
 /// The table of open logs.
 #[derive(Default)]
 pub struct Logs {
-    hosted: Slab<LogKey, Hosted>,
+    replicas: Slab<LogKey, LocalReplica>,
     /// Logs with something to write or to acknowledge at the end of the turn.
     dirty: Vec<LogKey>,
     /// The logs that were added, or borrowed for a change, since the last [`Logs::review`].
     changed: Vec<LogKey>,
     sets: [BTreeSet<LogKey>; LogSet::ALL.len()],
-    /// The sum of [`Hosted::producers_counted`].
+    /// The sum of [`LocalReplica::producers_counted`].
     pub producers_count: usize,
     /// The bytes that indexes took at the last [`Logs::review`].
     pub index_bytes: usize,
@@ -237,20 +237,20 @@ impl Logs {
 
     /// The directory of the log `log_key`. For a log that has left, any directory will do.
     pub fn dir_of(&self, log_key: LogKey) -> DirIndex {
-        self.get(log_key).map_or(DirIndex::FIRST, |hosted| hosted.dir)
+        self.get(log_key).map_or(DirIndex::FIRST, |replica| replica.dir)
     }
 
-    pub fn get(&self, log_key: LogKey) -> Option<&Hosted> {
-        self.hosted.get(log_key)
+    pub fn get(&self, log_key: LogKey) -> Option<&LocalReplica> {
+        self.replicas.get(log_key)
     }
 
-    pub fn get_mut(&mut self, log_key: LogKey) -> Option<&mut Hosted> {
-        let hosted = self.hosted.get_mut(log_key)?;
-        if !hosted.is_changed {
-            hosted.is_changed = true;
+    pub fn get_mut(&mut self, log_key: LogKey) -> Option<&mut LocalReplica> {
+        let replica = self.replicas.get_mut(log_key)?;
+        if !replica.is_changed {
+            replica.is_changed = true;
             self.changed.push(log_key);
         }
-        Some(hosted)
+        Some(replica)
     }
 
     /// Brings the [sets](LogSet), and the sums of index bytes and unwritten bytes, up to date.
@@ -271,10 +271,10 @@ impl Logs {
     }
 
     fn note_review(&mut self, log_key: LogKey, new: Reviewed) {
-        let Some(hosted) = self.hosted.get_mut(log_key) else { return };
-        hosted.is_changed = false;
-        let old = std::mem::replace(&mut hosted.reviewed, new);
-        let sums = &mut self.by_dir[hosted.dir];
+        let Some(replica) = self.replicas.get_mut(log_key) else { return };
+        replica.is_changed = false;
+        let old = std::mem::replace(&mut replica.reviewed, new);
+        let sums = &mut self.by_dir[replica.dir];
         sums.unwritten_bytes = sums.unwritten_bytes + new.unwritten_bytes - old.unwritten_bytes;
         self.index_bytes = self.index_bytes + new.index_bytes - old.index_bytes;
         for (number, set) in self.sets.iter_mut().enumerate() {
@@ -287,9 +287,9 @@ impl Logs {
     }
 
     /// The logs that were in a set at the last review, and are not deleted.
-    pub fn reviewed_in(&self, set: LogSet) -> impl Iterator<Item = &Hosted> {
+    pub fn reviewed_in(&self, set: LogSet) -> impl Iterator<Item = &LocalReplica> {
         let members = self.sets[set as usize].iter().filter_map(|log_key| self.get(*log_key));
-        members.filter(|hosted| !hosted.deleted)
+        members.filter(|replica| !replica.deleted)
     }
 
     /// The logs that are in a set now, in the order of their keys.
@@ -300,37 +300,37 @@ impl Logs {
 
     /// Whether a segment was deleted or compacted, or its log has left the table.
     pub fn is_retired(&self, Segment { log_key, file }: Segment) -> bool {
-        self.get(log_key).is_none_or(|hosted| hosted.partition.log.is_retired(file))
+        self.get(log_key).is_none_or(|replica| replica.partition.log.is_retired(file))
     }
 
     pub fn keys(&self) -> impl Iterator<Item = LogKey> + '_ {
-        self.hosted.keys()
+        self.replicas.keys()
     }
 
     pub fn len(&self) -> usize {
-        self.hosted.len()
+        self.replicas.len()
     }
 
-    pub fn insert(&mut self, hosted: Hosted) -> LogKey {
-        let log_key = self.hosted.insert(hosted);
+    pub fn insert(&mut self, replica: LocalReplica) -> LogKey {
+        let log_key = self.replicas.insert(replica);
         self.changed.push(log_key);
         log_key
     }
 
-    pub fn remove(&mut self, log_key: LogKey) -> Option<Hosted> {
+    pub fn remove(&mut self, log_key: LogKey) -> Option<LocalReplica> {
         self.note_review(log_key, Reviewed::default());
-        let hosted = self.hosted.remove(log_key)?;
-        let sums = &mut self.by_dir[hosted.dir];
-        self.held_bytes -= hosted.shard_held_bytes;
-        sums.held_bytes -= hosted.dir_held_bytes;
-        for (sum, usage) in sums.dependent_bytes.iter_mut().zip(&hosted.journals) {
+        let replica = self.replicas.remove(log_key)?;
+        let sums = &mut self.by_dir[replica.dir];
+        self.held_bytes -= replica.shard_held_bytes;
+        sums.held_bytes -= replica.dir_held_bytes;
+        for (sum, usage) in sums.dependent_bytes.iter_mut().zip(&replica.journals) {
             *sum -= usage.dependent_bytes;
         }
-        self.producers_count -= hosted.producers_counted;
-        if let Some(key) = hosted.eviction_key {
+        self.producers_count -= replica.producers_counted;
+        if let Some(key) = replica.eviction_key {
             self.by_age.remove(&key);
         }
-        Some(hosted)
+        Some(replica)
     }
 
     /// For a loop over many logs: prefetches those that come `next` into the CPU cache. Each step
@@ -339,21 +339,21 @@ impl Logs {
     pub fn prefetch_ahead<'a>(&self, next: impl Iterator<Item = &'a LogKey>) {
         let mut ahead = next.step_by(2).skip(1).map(|log_key| self.get(*log_key));
         for step in [Prefetch::Tail, Prefetch::Segment] {
-            if let Some(hosted) = ahead.next().flatten() {
-                hosted.partition.log.prefetch(step);
+            if let Some(replica) = ahead.next().flatten() {
+                replica.partition.log.prefetch(step);
             }
         }
-        if let Some(hosted) = ahead.next().flatten() {
-            prefetch(hosted);
+        if let Some(replica) = ahead.next().flatten() {
+            prefetch(replica);
         }
     }
 
     /// Marks a log for the commit at the end of the turn.
     pub fn touch(&mut self, log_key: LogKey) {
-        if let Some(hosted) = self.hosted.get_mut(log_key)
-            && !hosted.is_dirty
+        if let Some(replica) = self.replicas.get_mut(log_key)
+            && !replica.is_dirty
         {
-            hosted.is_dirty = true;
+            replica.is_dirty = true;
             self.dirty.push(log_key);
         }
     }
@@ -362,19 +362,19 @@ impl Logs {
     pub fn next_dirty(&mut self) -> Option<LogKey> {
         self.prefetch_ahead(self.dirty.iter().rev());
         let log_key = self.dirty.pop()?;
-        if let Some(hosted) = self.hosted.get_mut(log_key) {
-            hosted.is_dirty = false;
+        if let Some(replica) = self.replicas.get_mut(log_key) {
+            replica.is_dirty = false;
             let recount = |sum: &mut u64, part: &mut u64, now: u64| {
                 *sum = *sum + now - *part;
                 *part = now;
             };
-            let log = &hosted.partition.log;
-            let sums = &mut self.by_dir[hosted.dir];
+            let log = &replica.partition.log;
+            let sums = &mut self.by_dir[replica.dir];
             let held = log.held_bytes();
             let held_in_dir = if log.is_failed() { 0 } else { held };
-            recount(&mut self.held_bytes, &mut hosted.shard_held_bytes, held);
-            recount(&mut sums.held_bytes, &mut hosted.dir_held_bytes, held_in_dir);
-            for (kind, usage) in Kind::ALL.into_iter().zip(&mut hosted.journals) {
+            recount(&mut self.held_bytes, &mut replica.shard_held_bytes, held);
+            recount(&mut sums.held_bytes, &mut replica.dir_held_bytes, held_in_dir);
+            for (kind, usage) in Kind::ALL.into_iter().zip(&mut replica.journals) {
                 let now = if log.is_failed() { 0 } else { log.dependent_bytes(kind) };
                 recount(&mut sums.dependent_bytes[kind as usize], &mut usage.dependent_bytes, now);
             }
@@ -389,11 +389,11 @@ impl Logs {
     }
 
     fn queue_for_eviction(&mut self, log_key: LogKey) {
-        if let Some(hosted) = self.hosted.get_mut(log_key)
-            && hosted.eviction_key.is_none()
-            && let Some(oldest) = hosted.partition.log.oldest_chunk()
+        if let Some(replica) = self.replicas.get_mut(log_key)
+            && replica.eviction_key.is_none()
+            && let Some(oldest) = replica.partition.log.oldest_chunk()
         {
-            hosted.eviction_key = Some(oldest.serial());
+            replica.eviction_key = Some(oldest.serial());
             self.by_age.insert(oldest.serial(), log_key);
         }
     }
@@ -406,9 +406,9 @@ impl Logs {
     /// Evicts the oldest written chunk of all logs; returns false if there is none.
     pub fn evict_oldest(&mut self) -> bool {
         while let Some((key, log_key)) = self.by_age.pop_first() {
-            let hosted = self.hosted.get_mut(log_key).expect("a removed log leaves the queue");
-            hosted.eviction_key = None;
-            let log = &mut hosted.partition.log;
+            let replica = self.replicas.get_mut(log_key).expect("a removed log leaves the queue");
+            replica.eviction_key = None;
+            let log = &mut replica.partition.log;
             if log.oldest_chunk().is_none_or(|oldest| oldest.serial() != key) {
                 // The chunk was dropped together with its segment.
                 self.queue_for_eviction(log_key);
@@ -429,12 +429,12 @@ impl LogTable for Logs {
 
     #[inline]
     fn log(&self, log_key: LogKey, kind: Kind) -> Option<(&Log<LogMemory>, &Usage)> {
-        self.get(log_key).map(|hosted| (&hosted.partition.log, &hosted.journals[kind as usize]))
+        self.get(log_key).map(|replica| (&replica.partition.log, &replica.journals[kind as usize]))
     }
 
     #[inline]
     fn log_mut(&mut self, log_key: LogKey, kind: Kind) -> Option<LogMut<'_, LogMemory>> {
-        let Hosted { topic_partition, partition, journals, .. } = self.get_mut(log_key)?;
+        let LocalReplica { topic_partition, partition, journals, .. } = self.get_mut(log_key)?;
         Some(LogMut {
             topic_partition,
             log: &mut partition.log,

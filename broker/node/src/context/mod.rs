@@ -366,9 +366,9 @@ impl<'a> Context<'a> {
     /// those kept per topic or for deleted topics.
     pub fn topic_counts(&mut self, place: Place, topic: Uuid) -> &mut TopicCounters {
         if let Place::Leader(log_key) = place
-            && let Some(hosted) = self.logs.get_mut(log_key)
+            && let Some(replica) = self.logs.get_mut(log_key)
         {
-            return &mut hosted.counts;
+            return &mut replica.counts;
         }
         if self.world.topics.with_id(topic).is_some() {
             self.counters.apart.entry(topic).or_default()

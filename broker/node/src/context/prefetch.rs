@@ -20,17 +20,17 @@ pub type Appends<'a> = SmallVec<[(LogKey, &'a [u8]); APPENDS_MAX]>;
 
 /// Prefetches all that these appends will touch.
 pub fn for_appends(logs: &Logs, appends: &Appends<'_>) {
-    let hosted = || appends.iter().filter_map(|(key, records)| Some((logs.get(*key)?, *records)));
-    for (hosted, _) in hosted() {
-        prefetch(hosted);
+    let replica = || appends.iter().filter_map(|(key, records)| Some((logs.get(*key)?, *records)));
+    for (replica, _) in replica() {
+        prefetch(replica);
     }
     for step in [Prefetch::Segment, Prefetch::Tail, Prefetch::Entries] {
-        for (hosted, _) in hosted() {
-            hosted.partition.log.prefetch(step);
+        for (replica, _) in replica() {
+            replica.partition.log.prefetch(step);
         }
     }
-    for (hosted, records) in hosted() {
-        let log = &hosted.partition.log;
+    for (replica, records) in replica() {
+        let log = &replica.partition.log;
         log.prefetch(Prefetch::Room(records.len().min(BYTES_MAX)));
         for producer_id in producer_ids(records).take(BATCHES_MAX) {
             log.prefetch(Prefetch::Producer(producer_id));

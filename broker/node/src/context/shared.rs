@@ -20,7 +20,7 @@ use ringlog_net::connections::Connections;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_storage::producer::ProducerHistory;
 
-use crate::context::logs::Hosted;
+use crate::context::logs::LocalReplica;
 use crate::memory::congestion::Congestion;
 
 /// The state of the process.
@@ -116,7 +116,7 @@ impl SharedTier {
 /// The logs of a shard that has stopped.
 pub struct StoppedShard {
     /// The logs that are still to be closed. They have no operation in flight.
-    pub(crate) open: Vec<Hosted>,
+    pub(crate) open: Vec<LocalReplica>,
     pub(crate) unopened: Vec<ClosedLog>,
 }
 

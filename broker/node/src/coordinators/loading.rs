@@ -71,13 +71,13 @@ impl Coordinators {
 
     /// Begins to load the coordinator of a log, if it has one and this node leads it.
     pub(super) fn load(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let Some(hosted) = cx.logs.get(log_key) else { return };
-        let Some(kind) = Kind::of_topic(&hosted.partition.topic.name) else { return };
-        if hosted.deleted || !hosted.partition.is_leader() || hosted.partition.log.is_failed() {
+        let Some(replica) = cx.logs.get(log_key) else { return };
+        let Some(kind) = Kind::of_topic(&replica.partition.topic.name) else { return };
+        if replica.deleted || !replica.partition.is_leader() || replica.partition.log.is_failed() {
             return;
         }
-        let topic_partition = hosted.topic_partition;
-        let next = hosted.partition.log.log_start_offset();
+        let topic_partition = replica.topic_partition;
+        let next = replica.partition.log.log_start_offset();
         let defaults = &cx.shared.config.defaults;
         let loaded_at = super::clock(cx);
         let machine = match contain(|| Machine::new(kind, defaults, loaded_at, &self.memory)) {
@@ -108,7 +108,7 @@ impl Coordinators {
         loop {
             let Some(coordinator) = self.by_log.get_mut(&log_key) else { return };
             let Some(reader) = &mut coordinator.reader else { return };
-            let Some(hosted) = cx.logs.get(log_key) else { return };
+            let Some(replica) = cx.logs.get(log_key) else { return };
             if reader.reading {
                 return;
             }
@@ -116,13 +116,13 @@ impl Coordinators {
                 self.paused.insert(log_key);
                 return;
             }
-            let log = &hosted.partition.log;
+            let log = &replica.partition.log;
             let from = reader.next.max(log.log_start_offset());
             let end = log.end_offset();
             if from >= end {
                 return self.read_to_the_end(cx, log_key);
             }
-            let upto = hosted.partition.high_watermark();
+            let upto = replica.partition.high_watermark();
             if from >= upto {
                 // Reading resumes when the log advances.
                 return;
@@ -228,7 +228,7 @@ impl Coordinators {
         if *unknown == 0 && *unreadable == 0 {
             return;
         }
-        let dir = cx.logs.get(log_key).map(|hosted| hosted.partition.log.dir().display());
+        let dir = cx.logs.get(log_key).map(|replica| replica.partition.log.dir().display());
         let dir = dir.map(|dir| dir.to_string()).unwrap_or_default();
         if *unknown > 0 {
             tracing::warn!(dir, unknown, "skipped coordinator records of unknown types");
@@ -277,7 +277,7 @@ impl Coordinators {
     }
 
     fn loading_failed(&mut self, cx: &mut Context<'_>, log_key: LogKey, why: &str) {
-        let dir = cx.logs.get(log_key).map(|hosted| hosted.partition.log.dir().to_path_buf());
+        let dir = cx.logs.get(log_key).map(|replica| replica.partition.log.dir().to_path_buf());
         tracing::error!(partition = ?dir, why, "a coordinator's log cannot be read");
         self.unload(cx, log_key);
         self.unread.push((cx.core.steady_ms() + RELOAD_MS, log_key));

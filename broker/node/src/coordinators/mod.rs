@@ -437,7 +437,7 @@ impl Coordinators {
     fn carry_out(&mut self, cx: &mut Context<'_>, log_key: LogKey, decision: Decision) {
         let Decision { records, transactional, commands } = decision;
         let end = if records.is_empty() {
-            cx.logs.get(log_key).map(|hosted| hosted.partition.log.end_offset())
+            cx.logs.get(log_key).map(|replica| replica.partition.log.end_offset())
         } else {
             Self::append_decision(cx, log_key, &records, transactional)
         };
@@ -502,8 +502,8 @@ impl Coordinators {
             if !coordinator.is_serving() {
                 return self.read_on(cx, log_key);
             }
-            let Some(hosted) = cx.logs.get(log_key) else { return };
-            let durable = hosted.partition.high_watermark();
+            let Some(replica) = cx.logs.get(log_key) else { return };
+            let durable = replica.partition.high_watermark();
             if coordinator.held.front().is_none_or(|(end, _)| *end > durable) {
                 return;
             }

@@ -117,11 +117,11 @@ impl Coordinators {
         if cx.must_settle_first(log_key, producer_id, epoch) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        let hosted = cx.logs.get_mut(log_key).ok_or(ErrorCode::NotCoordinator)?;
-        if hosted.partition.is_under_min_isr() {
+        let replica = cx.logs.get_mut(log_key).ok_or(ErrorCode::NotCoordinator)?;
+        if replica.partition.is_under_min_isr() {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
-        hosted.partition.check_offsets_verification(producer_id, epoch, guard)
+        replica.partition.check_offsets_verification(producer_id, epoch, guard)
     }
 }
 

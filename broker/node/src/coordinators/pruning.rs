@@ -23,10 +23,10 @@ impl Coordinators {
     /// Flushes the log, so that the records below `before` can be pruned.
     pub(super) fn begin_pruning(&mut self, cx: &mut Context<'_>, log_key: LogKey, before: i64) {
         if let Some(coordinator) = self.by_log.get_mut(&log_key)
-            && let Some(hosted) = cx.logs.get_mut(log_key)
-            && hosted.partition.log.log_start_offset() < before
+            && let Some(replica) = cx.logs.get_mut(log_key)
+            && replica.partition.log.log_start_offset() < before
         {
-            let log = &mut hosted.partition.log;
+            let log = &mut replica.partition.log;
             log.flush();
             // An earlier pruning keeps its place, or slow flushes would put both off for ever.
             coordinator.pruning.get_or_insert(Pruning { before, flush_end: log.end_offset() });
@@ -38,13 +38,13 @@ impl Coordinators {
     pub(super) fn finish_pruning(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         if let Some(coordinator) = self.by_log.get_mut(&log_key)
             && let Some(Pruning { before, flush_end }) = coordinator.pruning
-            && let Some(hosted) = cx.logs.get_mut(log_key)
-            && flush_end <= hosted.partition.log.flushed_offset()
+            && let Some(replica) = cx.logs.get_mut(log_key)
+            && flush_end <= replica.partition.log.flushed_offset()
         {
             coordinator.pruning = None;
             let mut advanced = Advanced::default();
-            let old_start = hosted.partition.log.log_start_offset();
-            if let Ok(start) = hosted.partition.delete_records(before, &mut advanced) {
+            let old_start = replica.partition.log.log_start_offset();
+            if let Ok(start) = replica.partition.delete_records(before, &mut advanced) {
                 cx.counters.share_state.pruned_records += start.abs_diff(old_start);
                 cx.emit(Event::Advanced(log_key, advanced));
                 cx.logs.touch(log_key);

@@ -40,27 +40,27 @@ pub(super) struct Unreplicated {
 impl Coordinators {
     /// Whether a coordinator's log has records that are not going to be committed soon.
     fn is_stalled(&self, cx: &Context<'_>, log_key: LogKey) -> bool {
-        let Some((coordinator, hosted)) = self.by_log.get(&log_key).zip(cx.logs.get(log_key))
+        let Some((coordinator, replica)) = self.by_log.get(&log_key).zip(cx.logs.get(log_key))
         else {
             return false;
         };
-        let committed = hosted.partition.high_watermark();
+        let committed = replica.partition.high_watermark();
         let is_late =
             |it: Unreplicated| committed < it.end && it.deadline_ms <= cx.core.steady_ms();
-        committed < hosted.partition.log.end_offset()
-            && (hosted.partition.is_under_min_isr()
+        committed < replica.partition.log.end_offset()
+            && (replica.partition.is_under_min_isr()
                 || coordinator.unreplicated.is_some_and(is_late))
     }
 
     /// Starts a timeout for the records that wait for replicas, unless one runs for older records.
     /// Without a controller, dead followers stay in the ISR, so only this timeout ends the wait.
     pub(super) fn watch_replication(&mut self, cx: &Context<'_>, log_key: LogKey) {
-        let Some((coordinator, hosted)) = self.by_log.get_mut(&log_key).zip(cx.logs.get(log_key))
+        let Some((coordinator, replica)) = self.by_log.get_mut(&log_key).zip(cx.logs.get(log_key))
         else {
             return;
         };
-        let committed = hosted.partition.high_watermark();
-        let end = hosted.partition.log.durable_offset();
+        let committed = replica.partition.high_watermark();
+        let end = replica.partition.log.durable_offset();
         coordinator.unreplicated.take_if(|it| it.end <= committed);
         if committed < end && coordinator.unreplicated.is_none() {
             let defaults = &cx.shared.config.defaults;
@@ -106,9 +106,9 @@ impl Coordinators {
     pub(super) fn keep_query(&mut self, cx: &Context<'_>, ticket: Ticket, event: &Event) {
         if event.query().is_some()
             && let Some(pending) = self.callers.get_mut(CallerKey::from_u64(ticket.0))
-            && let Some(hosted) = cx.logs.get(pending.log_key)
-            && hosted.partition.high_watermark() < hosted.partition.log.end_offset()
-            && !hosted.partition.followers().is_empty()
+            && let Some(replica) = cx.logs.get(pending.log_key)
+            && replica.partition.high_watermark() < replica.partition.log.end_offset()
+            && !replica.partition.followers().is_empty()
         {
             pending.query = Some(Box::new(event.clone()));
         }

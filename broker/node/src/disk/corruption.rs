@@ -37,8 +37,8 @@ impl Corruptions {
         if !is_news {
             return;
         }
-        let Some(hosted) = cx.logs.get(log_key) else { return };
-        let dir = cx.log_dir(log_key).data.path(hosted.partition.log.dir());
+        let Some(replica) = cx.logs.get(log_key) else { return };
+        let dir = cx.log_dir(log_key).data.path(replica.partition.log.dir());
         let file = format!("{}/{base_offset:020}.log", dir.display());
         tracing::error!(
             file,

@@ -57,8 +57,8 @@ impl DiskReader {
     pub fn start_read(&mut self, cx: &mut Context<'_>, read: ColdRead) {
         let Some(read) = self.share(cx, read) else { return };
         cx.disk.read_at = Some(cx.core.now());
-        if let Some(hosted) = cx.logs.get_mut(read.log_key) {
-            hosted.read_at = cx.disk.read_at;
+        if let Some(replica) = cx.logs.get_mut(read.log_key) {
+            replica.read_at = cx.disk.read_at;
         }
         match &read.plan {
             ReadPlan::Disk(plan) if plan.bytes > READ_BYTES_MAX => {
@@ -86,11 +86,11 @@ impl DiskReader {
 
     fn read_on_ring(&mut self, cx: &mut Context<'_>, mut read: ColdRead, has_turn: bool) {
         let ReadPlan::Disk(mut plan) = read.plan.clone() else { unreachable!("it needs the disk") };
-        let Some(hosted) = cx.logs.get(read.log_key) else {
+        let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let Some(file) = read_handle(cx, read.log_key, plan.file) else {
-            let path = hosted.partition.log.dir().join(&plan.path);
+            let path = replica.partition.log.dir().join(&plan.path);
             let data = cx.log_dir(read.log_key).data.clone();
             let io = cx.shared.config.io;
             let id = plan.file;
@@ -99,7 +99,7 @@ impl DiskReader {
             return read_blocking(cx, read, job);
         };
         if !has_turn {
-            return cx.disk.dirs[hosted.dir].scheduler.push(
+            return cx.disk.dirs[replica.dir].scheduler.push(
                 cx.core.now(),
                 class_of(&read),
                 Queued::Read(read),
@@ -142,10 +142,10 @@ impl DiskReader {
     }
 
     fn read_index(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: IndexPlan) {
-        let Some(hosted) = cx.logs.get(read.log_key) else {
+        let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
-        let dir = hosted.partition.log.dir().to_path_buf();
+        let dir = replica.partition.log.dir().to_path_buf();
         let data = cx.log_dir(read.log_key).data.clone();
         let job = move || {
             // A missing or unreadable index counts as empty, and the log then scans the segment
@@ -165,10 +165,10 @@ impl DiskReader {
         if !cx.account.has_room(Use::LargeReads, plan.bytes) || !caches::may_read(cx, plan.bytes) {
             return end_read(cx, read.purpose, Ok(Vec::new()));
         }
-        let Some(hosted) = cx.logs.get(read.log_key) else {
+        let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
-        let path = hosted.partition.log.dir().join(&plan.path);
+        let path = replica.partition.log.dir().join(&plan.path);
         let data = cx.log_dir(read.log_key).data.clone();
         let charge = cx.account.charge(Use::LargeReads, plan.bytes);
         let job = move || {
@@ -192,7 +192,7 @@ impl DiskReader {
         if let BlockingRead::Searched(found) = result {
             return self.batch_searched(cx, read, found);
         }
-        let Some(hosted) = cx.logs.get_mut(read.log_key) else {
+        let Some(replica) = cx.logs.get_mut(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         match result {
@@ -200,11 +200,11 @@ impl DiskReader {
                 unreachable!("it was just handled")
             }
             // After a failed swap of the cleaner, the name may belong to another file.
-            _ if hosted.partition.log.is_failed() => {
+            _ if replica.partition.log.is_failed() => {
                 end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
             }
             // Do not cache the handle of a deleted segment: it would keep the space allocated.
-            BlockingRead::File(id, Ok(_)) if hosted.partition.log.is_retired(id) => {
+            BlockingRead::File(id, Ok(_)) if replica.partition.log.is_retired(id) => {
                 self.read_again(cx, read);
             }
             BlockingRead::File(id, Ok(file)) => {
@@ -216,7 +216,7 @@ impl DiskReader {
                 self.start_read(cx, read);
             }
             BlockingRead::Index(id, Ok((index, timeindex))) => {
-                hosted.partition.log.load_index(id, &index, &timeindex);
+                replica.partition.log.load_index(id, &index, &timeindex);
                 caches::evict_indexes(cx, Some(read.log_key));
                 self.read_again(cx, read);
             }
@@ -247,13 +247,13 @@ impl DiskReader {
     /// Handles the bytes of [`DiskReader::read_large`]. They are not cached, because the kernel has
     /// read them through its page cache.
     fn on_large_read(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: &DiskPlan, raw: &[u8]) {
-        let Some(hosted) = cx.logs.get(read.log_key) else {
+        let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let Some((from, upto, bytes_max)) = read.purpose.range() else {
             return self.on_search_bytes_read(cx, read, plan, raw);
         };
-        match hosted.partition.log.finish_read(plan, from, upto, bytes_max, true, raw) {
+        match replica.partition.log.finish_read(plan, from, upto, bytes_max, true, raw) {
             Ok(found) => {
                 let slices = self.copied(cx, &raw[found.range]);
                 end_read(cx, read.purpose, slices);
@@ -315,10 +315,10 @@ impl DiskReader {
         let Some((from, upto, bytes_max)) = read.purpose.range() else {
             return cx.emit(Event::Search(read));
         };
-        let Some(hosted) = cx.logs.get(read.log_key) else {
+        let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
-        match hosted.partition.log.read(from, upto, bytes_max, true) {
+        match replica.partition.log.read(from, upto, bytes_max, true) {
             Ok(plan) => {
                 read.plan = within_a_read(plan);
                 self.start_read(cx, read);

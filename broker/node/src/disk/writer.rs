@@ -25,7 +25,7 @@ use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
 
 use crate::context::Context;
 use crate::context::disk::{DiskWork, LogOp, Queued};
-use crate::context::logs::Hosted;
+use crate::context::logs::LocalReplica;
 use crate::disk::space_monitor::may_preallocate;
 use crate::files::handles::FileJob;
 use crate::files::segment_file::{Lease, SegmentFile, open_segment};
@@ -57,29 +57,29 @@ pub struct DiskWriter {
 impl DiskWriter {
     /// Submits a log's pending disk operations, at once or through the scheduler's queue.
     pub fn commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        let log = &hosted.partition.log;
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let log = &replica.partition.log;
         if !log.has_writes() {
             self.submit(cx, log_key, None, u64::MAX);
             return;
         }
         // Producers wait for a new segment's file, and for a busy log that has no journal.
-        let class = write_class(hosted);
+        let class = write_class(replica);
         if class == Class::Commit && (log.awaits_file() || log.ops_in_flight() > 0) {
             self.submit(cx, log_key, None, u64::MAX);
             return;
         }
         // A log that has become urgent is queued once more. Its earlier turn does no harm.
-        let moves_ahead = class == Class::Behind && !hosted.is_queued_ahead && is_urgent(hosted);
-        hosted.is_queued_ahead |= moves_ahead;
-        if !std::mem::replace(&mut hosted.waits_to_write[class as usize], true) || moves_ahead {
+        let moves_ahead = class == Class::Behind && !replica.is_queued_ahead && is_urgent(replica);
+        replica.is_queued_ahead |= moves_ahead;
+        if !std::mem::replace(&mut replica.waits_to_write[class as usize], true) || moves_ahead {
             let age = if class == Class::Behind {
-                age_of(hosted, cx.core.wall_ms())
+                age_of(replica, cx.core.wall_ms())
             } else {
                 Duration::ZERO
             };
             let since = cx.core.now().checked_sub(age).unwrap_or(cx.core.now());
-            cx.disk.dirs[hosted.dir].scheduler.push(since, class, Queued::Commit(log_key, class));
+            cx.disk.dirs[replica.dir].scheduler.push(since, class, Queued::Commit(log_key, class));
         }
         if class != Class::Commit {
             // The wait can take seconds, so only the writes wait.
@@ -89,12 +89,12 @@ impl DiskWriter {
 
     /// Submits the operations of a log that has waited in the scheduler's queue.
     pub fn start_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey, class: Class) {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        hosted.waits_to_write[class as usize] = false;
-        hosted.is_queued_ahead &= class != Class::Behind;
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        replica.waits_to_write[class as usize] = false;
+        replica.is_queued_ahead &= class != Class::Behind;
         let write_bytes = match class {
             Class::Commit => u64::MAX,
-            _ => cx.shared.dirs.open[hosted.dir].condition.load.portion_bytes(),
+            _ => cx.shared.dirs.open[replica.dir].condition.load.portion_bytes(),
         };
         if self.submit(cx, log_key, Some(class), write_bytes) && class != Class::Commit {
             // The log may have more than its portion.
@@ -111,17 +111,17 @@ impl DiskWriter {
         queue: Option<Class>,
         write_bytes: u64,
     ) -> bool {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return false };
+        let Some(replica) = cx.logs.get_mut(log_key) else { return false };
         // A busy log would never be quiet enough to be moved. Its closing writes the rest.
-        if hosted.is_switching() && !hosted.partition.log.needs_journal() && !cx.world.stopping {
+        if replica.is_switching() && !replica.partition.log.needs_journal() && !cx.world.stopping {
             return false;
         }
         // A deleted log leaves once it is quiet, and need not write its backlog first.
-        if hosted.deleted && hosted.partition.log.ops_in_flight() > 0 {
+        if replica.deleted && replica.partition.log.ops_in_flight() > 0 {
             return false;
         }
         let mut ops = std::mem::take(&mut self.ops);
-        hosted.partition.log.take_ops_within(write_bytes, &mut ops);
+        replica.partition.log.take_ops_within(write_bytes, &mut ops);
         let has_ops = !ops.is_empty();
         for op in ops.drain(..) {
             let may_open = || self.opens.is_empty() && cx.disk.handles.has_room();
@@ -181,10 +181,10 @@ impl DiskWriter {
         op: DiskOp<LogWrite>,
         token: u64,
     ) {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        let dir_index = hosted.dir;
-        let log_dir = &cx.shared.dirs.open[hosted.dir];
-        match (op.kind, hosted.file(op.file)) {
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let dir_index = replica.dir;
+        let log_dir = &cx.shared.dirs.open[replica.dir];
+        match (op.kind, replica.file(op.file)) {
             (DiskKind::Write { at, data }, Some(file)) => {
                 cx.core.write(file, at, data.0, token);
                 cx.disk.dirs[dir_index].scheduler.note_write(cx.core.now());
@@ -193,7 +193,7 @@ impl DiskWriter {
             (DiskKind::Sync { entry: true }, Some(file)) => {
                 let file = file.clone();
                 let data = log_dir.data.clone();
-                let dir = hosted.partition.log.dir().to_path_buf();
+                let dir = replica.partition.log.dir().to_path_buf();
                 let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
                 spawn_job(cx, dir_index, token, Box::new(move || flush().map(|()| None)));
             }
@@ -224,11 +224,11 @@ impl DiskWriter {
             }
             (kind, _) => {
                 match kind {
-                    DiskKind::Close => hosted.files.retain(|(other, _)| *other != op.file),
+                    DiskKind::Close => replica.files.retain(|(other, _)| *other != op.file),
                     DiskKind::Retire { .. } => cx.disk.handles.close_readers(log_key),
                     _ => {}
                 }
-                let dir = hosted.partition.log.dir().to_path_buf();
+                let dir = replica.partition.log.dir().to_path_buf();
                 let data = log_dir.data.clone();
                 let opens = matches!(kind, DiskKind::Create { .. });
                 let lease = opens.then(|| (cx.shared.config.io, cx.disk.handles.writing.clone()));
@@ -246,10 +246,10 @@ impl DiskWriter {
         let LogOp { log_key, id, begun, ticket, .. } = op;
         note_end(cx, begun, ticket, &result);
         if result.is_ok()
-            && let Some(hosted) = cx.logs.get(log_key)
+            && let Some(replica) = cx.logs.get(log_key)
         {
-            let is_direct = hosted.file(op.file).is_some_and(|file| file.is_direct());
-            cx.disk.dirs[hosted.dir].has_written |=
+            let is_direct = replica.file(op.file).is_some_and(|file| file.is_direct());
+            cx.disk.dirs[replica.dir].has_written |=
                 begun.kind == DiskKindOf::Flush || (begun.kind == DiskKindOf::Write && is_direct);
         }
         // Only a write can find the disk full; preallocation is best effort.
@@ -298,16 +298,16 @@ impl DiskWriter {
         cx.counters.disk_ended(begun, cx.core.now(), result.as_ref().ok().map(|_| 0));
         cx.disk.dirs[dir].has_written |= result.is_ok() && begun.kind == DiskKindOf::Flush;
         let result = result.map(|file| {
-            if let (Some(file), Some(hosted)) = (file, cx.logs.get_mut(log_key)) {
-                hosted.files.push((segment, file));
+            if let (Some(file), Some(replica)) = (file, cx.logs.get_mut(log_key)) {
+                replica.files.push((segment, file));
             }
         });
         self.log_settled(cx, log_key, DiskDone { id, result });
     }
 
     fn log_settled(&mut self, cx: &mut Context<'_>, log_key: LogKey, done: DiskDone) {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        let log = &mut hosted.partition.log;
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let log = &mut replica.partition.log;
         let error = done.result.err();
         log.done(done);
         if error.is_some() && log.awaits_checkpoint() {
@@ -351,15 +351,15 @@ impl DiskWriter {
             self.candidates = cx.logs.keys().filter(is_open).collect();
         }
         let Some(log_key) = self.candidates.pop() else { return };
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        let log = &mut hosted.partition.log;
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let log = &mut replica.partition.log;
         // Only an open handle is sure to learn that the kernel's write-back has failed.
-        let is_buffered = hosted.files.iter().any(|(_, file)| !file.handle.is_direct());
+        let is_buffered = replica.files.iter().any(|(_, file)| !file.handle.is_direct());
         if is_buffered && log.flushed_offset() < log.written_offset() {
             log.checkpoint();
             cx.logs.touch(log_key);
         } else if let Some(id) = log.release_file() {
-            hosted.files.retain(|(other, _)| *other != id);
+            replica.files.retain(|(other, _)| *other != id);
         }
     }
 
@@ -381,8 +381,8 @@ impl DiskWriter {
             spawn_job(cx, dir, token, job);
         }
         for log_key in self.checkpoint_retries.drain(..) {
-            if let Some(hosted) = cx.logs.get_mut(log_key) {
-                hosted.partition.log.checkpoint();
+            if let Some(replica) = cx.logs.get_mut(log_key) {
+                replica.partition.log.checkpoint();
                 cx.logs.touch(log_key);
             }
         }
@@ -391,13 +391,13 @@ impl DiskWriter {
 
 /// The class of a log's next writes. A backlog waits for its turn even if producers wait for it,
 /// because it would otherwise fill the disk's own queue.
-fn write_class(hosted: &Hosted) -> Class {
-    let log = &hosted.partition.log;
-    let usage = &hosted.journals[Kind::Cached as usize];
+fn write_class(replica: &LocalReplica) -> Class {
+    let log = &replica.partition.log;
+    let usage = &replica.journals[Kind::Cached as usize];
     let has_backlog = usage.is_throttled || usage.dependent_bytes > log.config().gather_bytes;
     if log.is_write_behind() || has_backlog {
         Class::Behind
-    } else if hosted.is_far_behind() && !hosted.is_leaving() {
+    } else if replica.is_far_behind() && !replica.is_leaving() {
         Class::CatchUp
     } else {
         Class::Commit
@@ -405,9 +405,9 @@ fn write_class(hosted: &Hosted) -> Class {
 }
 
 /// Whether a log's writes behind a journal go ahead of the other logs' backlog.
-fn is_urgent(hosted: &Hosted) -> bool {
-    let log = &hosted.partition.log;
-    hosted.is_leaving()
+fn is_urgent(replica: &LocalReplica) -> bool {
+    let log = &replica.partition.log;
+    replica.is_leaving()
         || log.journal_kind() == Kind::Flushed
         || log.has_promised_flush()
         || log.awaits_file()
@@ -415,9 +415,9 @@ fn is_urgent(hosted: &Hosted) -> bool {
 
 /// For how long a log's next write counts as having waited. The oldest records go first, because
 /// that frees the journal.
-fn age_of(hosted: &Hosted, wall_ms: i64) -> Duration {
+fn age_of(replica: &LocalReplica, wall_ms: i64) -> Duration {
     let appended_ms =
-        hosted.partition.log.next_write_appended_ms().filter(|_| !hosted.is_queued_ahead);
+        replica.partition.log.next_write_appended_ms().filter(|_| !replica.is_queued_ahead);
     Duration::from_millis(
         appended_ms.map_or(AGE_MS_MAX, |at| (wall_ms - at).clamp(0, AGE_MS_MAX)) as u64
     )
@@ -426,12 +426,12 @@ fn age_of(hosted: &Hosted, wall_ms: i64) -> Duration {
 /// Counts a write behind a journal. Flushes the log if too many such bytes may be in the device's
 /// cache.
 fn drain_device(cx: &mut Context<'_>, log_key: LogKey, written: usize) {
-    let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-    let journal_bytes = cx.shared.dirs.open[hosted.dir].journal_sizes.usual;
+    let Some(replica) = cx.logs.get_mut(log_key) else { return };
+    let journal_bytes = cx.shared.dirs.open[replica.dir].journal_sizes.usual;
     if journal_bytes > 0
-        && cx.disk.dirs[hosted.dir].device_cache.note_write(written as u64, journal_bytes)
+        && cx.disk.dirs[replica.dir].device_cache.note_write(written as u64, journal_bytes)
     {
-        hosted.partition.log.flush();
+        replica.partition.log.flush();
     }
 }
 

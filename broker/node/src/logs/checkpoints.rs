@@ -88,13 +88,13 @@ impl Checkpoints {
         let mut ends = unopened;
         let mut unsaved = BTreeMap::<_, Vec<_>>::new();
         for log_key in cx.logs.in_set(LogSet::Unreported) {
-            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
-            if hosted.has_unsaved_start() {
-                let log_start = hosted.partition.log.log_start_offset();
-                unsaved.entry(hosted.dir).or_default().push((log_key, log_start));
+            let Some(replica) = cx.logs.get_mut(log_key) else { continue };
+            if replica.has_unsaved_start() {
+                let log_start = replica.partition.log.log_start_offset();
+                unsaved.entry(replica.dir).or_default().push((log_key, log_start));
             }
-            if !hosted.deleted && hosted.has_unreported_offsets() {
-                ends.push(hosted.report_offsets());
+            if !replica.deleted && replica.has_unreported_offsets() {
+                ends.push(replica.report_offsets());
             }
         }
 
@@ -113,10 +113,10 @@ impl Checkpoints {
     pub fn report_high_watermarks(cx: &mut Context<'_>, log_keys: Vec<LogKey>) {
         let mut ends = Vec::new();
         for log_key in log_keys {
-            if let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| !it.deleted)
-                && hosted.reported.high_watermark != hosted.partition.high_watermark()
+            if let Some(replica) = cx.logs.get_mut(log_key).filter(|it| !it.deleted)
+                && replica.reported.high_watermark != replica.partition.high_watermark()
             {
-                ends.push(hosted.report_offsets());
+                ends.push(replica.report_offsets());
             }
         }
         if !ends.is_empty() {

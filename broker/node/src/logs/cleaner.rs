@@ -31,7 +31,7 @@ use ringlog_storage::{DiskError, DiskErrorKind};
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
-use crate::context::logs::Hosted;
+use crate::context::logs::LocalReplica;
 use crate::memory::account::{Charge, Use};
 use crate::message::event::Event;
 use crate::message::{CleanerJob, Completion, Message};
@@ -111,7 +111,7 @@ impl LogCleaner {
     }
 
     /// The logs that were compacted at the last tick, except for the corrupt ones.
-    fn cleanable_logs<'a>(&self, cx: &'a Context<'_>) -> impl Iterator<Item = &'a Hosted> {
+    fn cleanable_logs<'a>(&self, cx: &'a Context<'_>) -> impl Iterator<Item = &'a LocalReplica> {
         let log_keys = self.sizes.keys().filter(|&log_key| !self.uncleanable.contains(log_key));
         log_keys.filter_map(|log_key| cx.logs.get(*log_key))
     }
@@ -179,9 +179,9 @@ impl LogCleaner {
             return;
         }
         let Some((log_key, _)) = dirtiest else { return };
-        let hosted = cx.logs.get_mut(log_key).expect("it was just found");
-        let topic_partition = hosted.topic_partition;
-        let partition = &mut hosted.partition;
+        let replica = cx.logs.get_mut(log_key).expect("it was just found");
+        let topic_partition = replica.topic_partition;
+        let partition = &mut replica.partition;
         let plan = partition.log.begin_cleaning(now_ms, partition.high_watermark());
         let mut plan = plan.expect("a round is due");
         if !is_fully_replicated(cx, topic_partition) {
@@ -313,8 +313,8 @@ impl LogCleaner {
         let Round { log_key, began, traffic, pace, .. } =
             self.round.take().expect("a round ends once");
         cx.shared.cleaning_shards.fetch_sub(1, Relaxed);
-        let hosted = cx.logs.get_mut(log_key).expect("it stays for its round");
-        let log = &mut hosted.partition.log;
+        let replica = cx.logs.get_mut(log_key).expect("it stays for its round");
+        let log = &mut replica.partition.log;
         log.end_cleaning(result.as_ref().ok().copied().flatten());
         let partition = log.dir().display();
         cx.counters.cleanup.rounds_failed += u64::from(result.is_err());
@@ -327,7 +327,7 @@ impl LogCleaner {
                 let Traffic { read, written } = traffic;
                 let took = cx.core.now() - began;
                 tracing::debug!(%partition, offset, read, written, ?took, "compacted");
-                let offsets = hosted.report_offsets();
+                let offsets = replica.report_offsets();
                 cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![offsets]));
             }
             Err(CleanError::Disk(error)) => {
@@ -366,14 +366,14 @@ fn is_fully_replicated(cx: &Context<'_>, topic_partition: TopicPartition) -> boo
 
 /// Whether the log `log_key` is in service and its policy is to compact.
 fn is_compacted(cx: &Context<'_>, log_key: LogKey) -> bool {
-    cx.logs.get(log_key).is_some_and(|hosted| {
-        let log = &hosted.partition.log;
+    cx.logs.get(log_key).is_some_and(|replica| {
+        let log = &replica.partition.log;
         log.config().cleanup.compact
             && !log.is_failed()
-            && !hosted.deleted
-            && !hosted.is_switching()
+            && !replica.deleted
+            && !replica.is_switching()
             && !cx.log_dir(log_key).is_down()
-            && hosted.partition.requested_truncation().is_none()
+            && replica.partition.requested_truncation().is_none()
             && !cx.world.stopping
     })
 }

@@ -29,7 +29,7 @@ use ringlog_shard::threads;
 use ringlog_storage::index::TIME_ENTRY_BYTES;
 use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind};
 
-use crate::context::logs::Hosted;
+use crate::context::logs::LocalReplica;
 use crate::context::shared::{ClosedLog, StoppedShard};
 
 /// How many logs of a directory are closed at a time. A thread may wait for the disk whenever it
@@ -188,9 +188,9 @@ struct Closing {
 
 impl Closing {
     /// Takes the first step.
-    fn begin(mut hosted: Hosted, volume: &Volume, mut disk: ClosingDisk) -> Closing {
-        let (topic_partition, end) = hosted.report_offsets();
-        let open = hosted.partition.log;
+    fn begin(mut replica: LocalReplica, volume: &Volume, mut disk: ClosingDisk) -> Closing {
+        let (topic_partition, end) = replica.report_offsets();
+        let open = replica.partition.log;
         let old_recovery_point = open.recovery_point();
         let log = ClosedLog {
             topic_partition,
@@ -225,8 +225,8 @@ pub fn close_logs(dirs: &LogDirs, shards: Vec<StoppedShard>) -> Vec<ClosedLog> {
     let mut by_dir: Vec<_> = dirs.open.iter().map(|dir| (dir, Vec::new())).collect();
     for StoppedShard { open, unopened } in shards {
         closed.extend(unopened);
-        for hosted in open {
-            by_dir[hosted.dir.index()].1.push(hosted);
+        for replica in open {
+            by_dir[replica.dir.index()].1.push(replica);
         }
     }
     let of_dirs = threads::map(by_dir.len(), by_dir, |(dir, logs)| close_dir(dir, logs));
@@ -234,11 +234,11 @@ pub fn close_logs(dirs: &LogDirs, shards: Vec<StoppedShard>) -> Vec<ClosedLog> {
     closed
 }
 
-fn close_dir(dir: &LogDir, logs: Vec<Hosted>) -> Vec<ClosedLog> {
+fn close_dir(dir: &LogDir, logs: Vec<LocalReplica>) -> Vec<ClosedLog> {
     dir.space.release_if_short();
     let trusts_volume = dir.volume.is_sync_reliable();
-    let begin = |hosted| {
-        Closing::begin(hosted, &dir.volume, ClosingDisk::new(dir.data.clone(), trusts_volume))
+    let begin = |replica| {
+        Closing::begin(replica, &dir.volume, ClosingDisk::new(dir.data.clone(), trusts_volume))
     };
     let mut logs = threads::map(THREADS, logs, begin);
     if logs.iter().any(|log| log.disk.needs_flush) {

@@ -16,7 +16,7 @@ pub struct FlushTimers {
 impl FlushTimers {
     /// Starts the log's timer if it needs one, or shortens it if `flush.ms` was lowered.
     pub fn after_commit(&mut self, cx: &Context<'_>, log_key: LogKey) {
-        let Some(log) = cx.logs.get(log_key).map(|hosted| &hosted.partition.log) else { return };
+        let Some(log) = cx.logs.get(log_key).map(|replica| &replica.partition.log) else { return };
         let Some(ms) = log.config().flush.ms else { return };
         let due_ms = cx.core.steady_ms().saturating_add(ms);
         if log.unflushed_messages() > 0 && self.by_log.get(&log_key).is_none_or(|at| due_ms < *at) {
@@ -38,8 +38,8 @@ impl FlushTimers {
             && let Some((_, log_key)) = self.by_time.pop_first()
         {
             self.by_log.remove(&log_key);
-            if let Some(hosted) = cx.logs.get_mut(log_key) {
-                hosted.partition.log.flush();
+            if let Some(replica) = cx.logs.get_mut(log_key) {
+                replica.partition.log.flush();
                 cx.logs.touch(log_key);
             }
         }

@@ -35,7 +35,7 @@ use ringlog_wire::error::ErrorCode;
 use self::moves::Moves;
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
-use crate::context::logs::Hosted;
+use crate::context::logs::LocalReplica;
 use crate::context::shared::ClosedLog;
 use crate::logs::outages::Outages;
 use crate::memory::pool::{LogMemory, PoolMemory};
@@ -172,12 +172,12 @@ impl Lifecycle {
         if let Some(leader) = self.closed[dir].forget(topic_partition) {
             partition.resume(leader);
         }
-        let mut hosted = Hosted::new(topic_partition, dir, partition);
+        let mut replica = LocalReplica::new(topic_partition, dir, partition);
         // The report of a stranded log does not say whether its journal was intact.
-        hosted.is_damaged =
+        replica.is_damaged =
             cx.disk.dirs[dir].fences.stranded.remove(&topic_partition).is_some() || is_damaged;
-        hosted.is_damaged |= self.suspects.remove(&topic_partition);
-        let log_key = cx.logs.insert(hosted);
+        replica.is_damaged |= self.suspects.remove(&topic_partition);
+        let log_key = cx.logs.insert(replica);
         cx.reserve_descriptors(cx.logs.len());
         lead_or_follow(cx, log_key);
         if report.may_lack_segment {
@@ -204,9 +204,9 @@ impl Lifecycle {
             Ok((log, report)) => {
                 let partition = partition_dir(&name.name, topic_partition.index);
                 log_recovery(&partition, &report, self.outages.contains(topic_partition));
-                let hosted =
+                let replica =
                     self.host(cx, dir, topic_partition, log, report, name, hint.high_watermark);
-                let Err(error) = hosted else { return };
+                let Err(error) = replica else { return };
                 self.outages.went_offline(cx, topic_partition, Cause::Io, &error);
                 Some(now_ms + REOPEN_AFTER_MS)
             }
@@ -315,47 +315,47 @@ impl Lifecycle {
     /// After a commit, reports a failed log or removes a deleted one.
     pub fn after_commit(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         let now_ms = cx.core.steady_ms();
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        if hosted.partition.log.ops_in_flight() == 0 && hosted.partition.log.is_failed() {
-            hosted.files.clear();
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        if replica.partition.log.ops_in_flight() == 0 && replica.partition.log.is_failed() {
+            replica.files.clear();
         }
-        if let (Some(&failure), None) = (hosted.partition.log.failure(), hosted.failed_ms) {
-            hosted.failed_ms = Some(now_ms);
-            let topic_partition = hosted.topic_partition;
+        if let (Some(&failure), None) = (replica.partition.log.failure(), replica.failed_ms) {
+            replica.failed_ms = Some(now_ms);
+            let topic_partition = replica.topic_partition;
             self.outages.went_offline(cx, topic_partition, Cause::of_failure(&failure), &failure);
             cx.emit(Event::LogFailed(log_key));
             cx.emit(Event::Resigned(log_key));
         }
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        let log = &hosted.partition.log;
-        let dir = hosted.dir;
-        match hosted.partition.requested_truncation() {
-            _ if !hosted.partition.is_quiet() || hosted.is_being_rescued => {}
-            _ if hosted.deleted && !self.closed[dir].is_withheld(hosted.topic_partition) => {
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let log = &replica.partition.log;
+        let dir = replica.dir;
+        match replica.partition.requested_truncation() {
+            _ if !replica.partition.is_quiet() || replica.is_being_rescued => {}
+            _ if replica.deleted && !self.closed[dir].is_withheld(replica.topic_partition) => {
                 self.remove_log(cx, log_key)
             }
-            _ if log.needs_journal() && hosted.deleted && log.is_failed() => {
-                cx.disk.dirs[dir].fences.stranded.insert(hosted.topic_partition, None);
+            _ if log.needs_journal() && replica.deleted && log.is_failed() => {
+                cx.disk.dirs[dir].fences.stranded.insert(replica.topic_partition, None);
                 self.remove_log(cx, log_key);
             }
             _ if log.needs_journal() => {}
-            _ if hosted.deleted => self.remove_log(cx, log_key),
+            _ if replica.deleted => self.remove_log(cx, log_key),
             _ if log.is_failed() || cx.world.stopping => {}
             Some(truncation) => self.truncate(cx, log_key, truncation),
-            None if hosted.is_switching() => self.begin_switch(cx, log_key),
+            None if replica.is_switching() => self.begin_switch(cx, log_key),
             None => {}
         }
     }
 
     /// Takes a follower's log out of service to truncate it, and saves its lowered checkpoints.
     fn truncate(&mut self, cx: &mut Context<'_>, log_key: LogKey, truncation: Truncation) {
-        let Some(mut hosted) = take_out(cx, log_key, ErrorCode::NotLeaderOrFollower) else {
+        let Some(mut replica) = take_out(cx, log_key, ErrorCode::NotLeaderOrFollower) else {
             return;
         };
         let offset = truncation.offset();
-        let dir = hosted.dir;
-        let (topic_partition, mut end) = hosted.report_offsets();
-        let log = hosted.partition.log;
+        let dir = replica.dir;
+        let (topic_partition, mut end) = replica.report_offsets();
+        let log = replica.partition.log;
         let partition = log.dir().display();
         let log_end = log.end_offset();
         match offset < end.high_watermark && log.size_bytes() > 0 {
@@ -409,19 +409,19 @@ impl Lifecycle {
     /// The records that such a log has only in a journal are written first.
     fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
         let before = cx.core.steady_ms() - REOPEN_AFTER_MS;
-        let due = |hosted: &Hosted| {
-            hosted.failed_ms.is_some_and(|at| at <= before)
-                && hosted.partition.may_reopen()
-                && !hosted.is_being_rescued
+        let due = |replica: &LocalReplica| {
+            replica.failed_ms.is_some_and(|at| at <= before)
+                && replica.partition.may_reopen()
+                && !replica.is_being_rescued
         };
         for log_key in cx.logs.in_set(LogSet::Failed) {
-            let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| due(it)) else { continue };
-            if !hosted.partition.log.needs_journal() {
+            let Some(replica) = cx.logs.get_mut(log_key).filter(|it| due(it)) else { continue };
+            if !replica.partition.log.needs_journal() {
                 self.reopen(cx, log_key);
             } else if !cx.world.stopping {
-                hosted.is_being_rescued = true;
-                let rescue = hosted.partition.log.rescue();
-                let dir = hosted.dir;
+                replica.is_being_rescued = true;
+                let rescue = replica.partition.log.rescue();
+                let dir = replica.dir;
                 let mut disk = cx.shared.dirs.open[dir].blocking();
                 let job = move || Completion::Rescued(log_key, rescue.run(&mut disk));
                 cx.spawn(dir, Queue::Unordered, job);
@@ -438,9 +438,9 @@ impl Lifecycle {
 
     fn reopen(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         if cx.logs.get(log_key).is_some_and(|it| !it.deleted)
-            && let Some(hosted) = take_out(cx, log_key, ErrorCode::KafkaStorageError)
+            && let Some(replica) = take_out(cx, log_key, ErrorCode::KafkaStorageError)
         {
-            self.closed[hosted.dir].reopen(hosted.topic_partition, hosted.partition);
+            self.closed[replica.dir].reopen(replica.topic_partition, replica.partition);
         }
     }
 
@@ -452,12 +452,12 @@ impl Lifecycle {
         flush: Option<Result<(), DiskError>>,
     ) {
         cx.logs.touch(log_key);
-        let hosted = cx.logs.get_mut(log_key).expect("a log stays while it is rescued");
-        hosted.is_being_rescued = false;
+        let replica = cx.logs.get_mut(log_key).expect("a log stays while it is rescued");
+        replica.is_being_rescued = false;
         let Some(flush) = flush else { return };
-        hosted.partition.log.rescued(flush);
-        if flush.is_ok() && hosted.partition.may_reopen() && !cx.world.stopping {
-            let dir = hosted.dir;
+        replica.partition.log.rescued(flush);
+        if flush.is_ok() && replica.partition.may_reopen() && !cx.world.stopping {
+            let dir = replica.dir;
             self.reopen(cx, log_key);
             self.open_next(cx, dir);
         }
@@ -535,11 +535,11 @@ impl Lifecycle {
                 return;
             }
         };
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        hosted.deleted = true;
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        replica.deleted = true;
         self.closed[dir].begin_removal(topic_partition, topic);
         let mut advanced = Advanced::default();
-        hosted.partition.fail(code, &mut advanced);
+        replica.partition.fail(code, &mut advanced);
         cx.emit(Event::Advanced(log_key, advanced));
         cx.emit(Event::Resigned(log_key));
         cx.logs.touch(log_key);
@@ -547,14 +547,14 @@ impl Lifecycle {
 
     /// Removes a deleted log with nothing in flight.
     fn remove_log(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let Some(hosted) = cx.logs.remove(log_key) else { return };
+        let Some(replica) = cx.logs.remove(log_key) else { return };
 
         cx.disk.handles.close_readers(log_key);
-        cx.counters.gone.add(&hosted.counts);
-        if self.closed[hosted.dir].is_withheld(hosted.topic_partition) {
-            Lifecycle::close_withheld(cx, hosted)
+        cx.counters.gone.add(&replica.counts);
+        if self.closed[replica.dir].is_withheld(replica.topic_partition) {
+            Lifecycle::close_withheld(cx, replica)
         } else {
-            remove_dir(cx, hosted.dir, &hosted.partition.topic, hosted.topic_partition)
+            remove_dir(cx, replica.dir, &replica.partition.topic, replica.topic_partition)
         }
     }
 
@@ -678,29 +678,29 @@ fn fence(
 
 /// Removes a log from the table until it is reopened. Requests that wait for the log fail with
 /// `code`.
-fn take_out(cx: &mut Context<'_>, log_key: LogKey, code: ErrorCode) -> Option<Hosted> {
-    let mut hosted = cx.logs.remove(log_key)?;
+fn take_out(cx: &mut Context<'_>, log_key: LogKey, code: ErrorCode) -> Option<LocalReplica> {
+    let mut replica = cx.logs.remove(log_key)?;
     let mut advanced = Advanced::default();
-    hosted.partition.fail(code, &mut advanced);
+    replica.partition.fail(code, &mut advanced);
     cx.disk.handles.close_readers(log_key);
-    cx.counters.apart.entry(hosted.topic_partition.topic).or_default().add(&hosted.counts);
+    cx.counters.apart.entry(replica.topic_partition.topic).or_default().add(&replica.counts);
     cx.emit(Event::Advanced(log_key, advanced));
-    cx.shared.dirs.homes().set_closed(hosted.topic_partition, hosted.partition.extent());
-    cx.world.set_place(hosted.topic_partition, Place::Opening);
-    Some(hosted)
+    cx.shared.dirs.homes().set_closed(replica.topic_partition, replica.partition.extent());
+    cx.world.set_place(replica.topic_partition, Place::Opening);
+    Some(replica)
 }
 
 /// Gives an open partition its role, leader epoch and replicas from the image. A coordinator lasts
 /// for one leader epoch: another leader may have written to its log between two of them.
 fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
-    let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-    let topic_partition = hosted.topic_partition;
-    let partition = &mut hosted.partition;
+    let Some(replica) = cx.logs.get_mut(log_key) else { return };
+    let topic_partition = replica.topic_partition;
+    let partition = &mut replica.partition;
     let Some(metadata) = cx.world.image.partition(topic_partition.topic, topic_partition.index)
     else {
         return;
     };
-    hosted.partition_epoch = metadata.partition_epoch;
+    replica.partition_epoch = metadata.partition_epoch;
     let led = partition.is_leader();
     let mut advanced = Advanced::default();
     let in_sync_before = 1 + partition.followers().iter().filter(|it| it.is_in_sync).count();
@@ -711,9 +711,9 @@ fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
         cx.counters.replication.isr_shrinks += u64::from(metadata.isr.len() < in_sync_before);
         cx.counters.replication.isr_expands += u64::from(metadata.isr.len() > in_sync_before);
     }
-    hosted.is_damaged &= metadata.leader == NO_LEADER;
+    replica.is_damaged &= metadata.leader == NO_LEADER;
     if metadata.leader == NO_LEADER && metadata.replicas.len() > 1 {
-        cx.shared.cluster.post(MembershipMessage::LogEnd(partition.log_end(hosted.is_damaged)));
+        cx.shared.cluster.post(MembershipMessage::LogEnd(partition.log_end(replica.is_damaged)));
     }
     let is_tiered = partition.tier.is_some();
     // A leader that resumes with a reopened log has lost its coordinator.

@@ -59,8 +59,8 @@ impl ProducerUpkeep {
 
     /// Counts a log's producers after something was done with it.
     pub fn count_producers(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        let log = &mut hosted.partition.log;
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let log = &mut replica.partition.log;
         let evicted = log.take_evicted_producers();
         if evicted > 0 {
             cx.counters.producers_evicted += evicted;
@@ -69,7 +69,7 @@ impl ProducerUpkeep {
             cx.counters.refusals.note(now_ms, Lack::ProducerMemory, Fault::Client, &whom);
         }
         let count = log.producers().count();
-        let before = std::mem::replace(&mut hosted.producers_counted, count);
+        let before = std::mem::replace(&mut replica.producers_counted, count);
         cx.logs.producers_count = cx.logs.producers_count + count - before;
     }
 
@@ -77,7 +77,7 @@ impl ProducerUpkeep {
     /// next turn.
     pub fn note_encoding(&mut self, cx: &Context<'_>, log_key: LogKey) {
         let is_encoding =
-            cx.logs.get(log_key).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot());
+            cx.logs.get(log_key).is_some_and(|replica| replica.partition.log.is_taking_snapshot());
         if is_encoding && !self.encoding.contains(&log_key) {
             self.encoding.push(log_key);
         }
@@ -95,16 +95,16 @@ impl ProducerUpkeep {
                 }
                 before_round = cx.logs.producers_count;
                 let known = cx.logs.keys().filter(|log_key| {
-                    cx.logs.get(*log_key).is_some_and(|hosted| hosted.producers_counted > 0)
+                    cx.logs.get(*log_key).is_some_and(|replica| replica.producers_counted > 0)
                 });
                 self.to_evict = known.collect();
                 continue;
             };
             let mean = cx.logs.producers_count / cx.logs.len().max(1);
-            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
-            let count = hosted.producers_counted;
+            let Some(replica) = cx.logs.get_mut(log_key) else { continue };
+            let count = replica.producers_counted;
             if count >= mean {
-                hosted.partition.log.evict_producers(count.div_ceil(EVICTED_SHARE));
+                replica.partition.log.evict_producers(count.div_ceil(EVICTED_SHARE));
             }
             self.count_producers(cx, log_key);
         }
@@ -144,7 +144,7 @@ impl ProducerUpkeep {
     pub fn step(&mut self, cx: &mut Context<'_>) {
         let logs = &cx.logs;
         let is_encoding = |log_key: &LogKey| {
-            logs.get(*log_key).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot())
+            logs.get(*log_key).is_some_and(|replica| replica.partition.log.is_taking_snapshot())
         };
         self.encoding.retain(is_encoding);
         for at in 0..self.encoding.len() {
@@ -157,8 +157,8 @@ impl ProducerUpkeep {
             && self.encoding.len() < SNAPSHOTS_MAX
             && let Some(log_key) = self.due.pop_front()
         {
-            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
-            let log = &mut hosted.partition.log;
+            let Some(replica) = cx.logs.get_mut(log_key) else { continue };
+            let log = &mut replica.partition.log;
             let is_through = log.expire_producers(now_ms, looks);
             looks = looks.saturating_sub(1 + log.producers().count());
             if !is_through {

@@ -59,9 +59,9 @@ impl Pulse {
 fn resign_where_replaced(cx: &mut Context<'_>) {
     let Some(image) = cx.shared.cluster.stalled_image().clone() else { return };
     for log_key in cx.logs.keys().collect::<Vec<_>>() {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
-        let topic_partition = hosted.topic_partition;
-        let partition = &mut hosted.partition;
+        let Some(replica) = cx.logs.get_mut(log_key) else { continue };
+        let topic_partition = replica.topic_partition;
+        let partition = &mut replica.partition;
         let is_replaced =
             image.partition(topic_partition.topic, topic_partition.index).is_some_and(|it| {
                 it.leader_epoch > partition.leader_epoch && it.leader != cx.shared.config.node_id

@@ -126,12 +126,12 @@ impl RetentionChecks {
 
     /// Queues the files that the log `log_key` has renamed to `.deleted`.
     pub fn after_commit(cx: &mut Context<'_>, log_key: LogKey) {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        let log = &mut hosted.partition.log;
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let log = &mut replica.partition.log;
         let due_ms =
             cx.core.steady_ms().saturating_add(log.config().retention.file_delete_delay_ms);
         let paths = log.take_deleted_files();
-        cx.disk.dirs[hosted.dir].deleted_files.schedule(paths, due_ms);
+        cx.disk.dirs[replica.dir].deleted_files.schedule(paths, due_ms);
     }
 
     /// A step of a removal has ended; `paths` are still there.
@@ -157,11 +157,13 @@ impl RetentionChecks {
 
 /// Applies retention to one log, and returns how many segments have expired.
 fn check_log(cx: &mut Context<'_>, log_key: LogKey) -> u64 {
-    let Some(hosted) = cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted) else { return 0 };
+    let Some(replica) = cx.logs.get_mut(log_key).filter(|replica| !replica.deleted) else {
+        return 0;
+    };
     let mut advanced = Advanced::default();
-    let expired = hosted.partition.apply_retention(cx.core.wall_ms(), &mut advanced);
+    let expired = replica.partition.apply_retention(cx.core.wall_ms(), &mut advanced);
     let Some(Expired { by_size, by_time, bytes }) = expired else { return 0 };
-    let log = &hosted.partition.log;
+    let log = &replica.partition.log;
     let partition = log.dir().display();
     let log_start = log.log_start_offset();
     tracing::info!(%partition, by_size, by_time, bytes, log_start, "segments have expired");

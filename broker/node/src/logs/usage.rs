@@ -47,15 +47,15 @@ impl UsageMeter {
 
     fn report(&self, cx: &Context<'_>, span_ms: u64) {
         let usage = |log_key: LogKey| {
-            let hosted = cx.logs.get(log_key)?;
+            let replica = cx.logs.get(log_key)?;
             let before = self.bytes_in.get(&log_key).copied().unwrap_or(0);
-            let written = hosted.counts.bytes_in.saturating_sub(before);
-            let is_wanted = cx.world.place(hosted.topic_partition) == Some(Place::Leader(log_key))
-                || is_being_added(cx, hosted.topic_partition);
+            let written = replica.counts.bytes_in.saturating_sub(before);
+            let is_wanted = cx.world.place(replica.topic_partition) == Some(Place::Leader(log_key))
+                || is_being_added(cx, replica.topic_partition);
             is_wanted.then(|| PartitionUsage {
-                topic_id: hosted.topic_partition.topic,
-                partition_index: hosted.topic_partition.index,
-                bytes: hosted.partition.log.size_bytes() as i64,
+                topic_id: replica.topic_partition.topic,
+                partition_index: replica.topic_partition.index,
+                bytes: replica.partition.log.size_bytes() as i64,
                 bytes_per_second: (written * 1000 / span_ms) as i64,
             })
         };

@@ -312,11 +312,11 @@ impl Parts {
     }
 
     fn commit_log(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
         let mut advanced = std::mem::take(&mut self.advanced);
-        hosted.partition.advance(&mut advanced);
-        let topic_partition = hosted.topic_partition;
-        let leader = hosted.partition.followed();
+        replica.partition.advance(&mut advanced);
+        let topic_partition = replica.topic_partition;
+        let leader = replica.partition.followed();
         self.notify(cx, log_key, &mut advanced);
         self.advanced = advanced;
         upkeep::propose_isr(cx, log_key);

@@ -198,8 +198,8 @@ fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
     }
     let (rules, config) = cx.world.settings_of(&topic.name.name);
     for log_key in log_keys {
-        if let Some(hosted) = cx.logs.get_mut(log_key) {
-            hosted.partition.reconfigure(rules, config.clone());
+        if let Some(replica) = cx.logs.get_mut(log_key) {
+            replica.partition.reconfigure(rules, config.clone());
         }
         // A weaker durability may release waiting acknowledgements, and a stronger one needs a
         // flush.

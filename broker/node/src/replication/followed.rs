@@ -323,16 +323,16 @@ impl Followed {
 
 /// Charges `bytes` to the disk of a log, or says why that disk takes no records.
 fn charge_disk(cx: &mut Context<'_>, log_key: LogKey, bytes: u64) -> Result<(), &'static str> {
-    let hosted = cx.logs.get(log_key).expect("the replica is open");
-    let log_dir = &cx.shared.dirs.open[hosted.dir];
+    let replica = cx.logs.get(log_key).expect("the replica is open");
+    let log_dir = &cx.shared.dirs.open[replica.dir];
     if log_dir.is_down() {
         return Err("the disk hangs or fails");
     }
     // As on a leader, the coordinators write until the disk is really full.
-    if !names::is_internal(&hosted.partition.topic.name) {
-        let account = &mut cx.disk.dirs[hosted.dir].space;
+    if !names::is_internal(&replica.partition.topic.name) {
+        let account = &mut cx.disk.dirs[replica.dir].space;
         if !account.admit(&log_dir.space, bytes) {
-            cx.emit(Event::NoSpaceToFollow(hosted.topic_partition));
+            cx.emit(Event::NoSpaceToFollow(replica.topic_partition));
             return Err("the disk is nearly full");
         }
         // An append that fails may still have taken some of the batches.
@@ -351,9 +351,9 @@ fn append(
     let now_ms = cx.core.wall_ms();
     cx.make_room_for_records(bytes);
     cx.logs.touch(log_key);
-    let hosted = cx.logs.get_mut(log_key).ok_or(FollowerError::Stale)?;
-    let topic_partition = hosted.topic_partition;
-    let partition = &mut hosted.partition;
+    let replica = cx.logs.get_mut(log_key).ok_or(FollowerError::Stale)?;
+    let topic_partition = replica.topic_partition;
+    let partition = &mut replica.partition;
     let adoptable = match &records {
         Records::Landed(landing) => partition.adoptable(now_ms, position, landing, landing.start()),
         Records::Received(_) => None,

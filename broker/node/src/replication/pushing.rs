@@ -129,8 +129,9 @@ impl Pushing {
                 cx.emit(Event::Verify(log_key));
             }
             let replica = log_key.and_then(|log_key| {
-                let hosted = cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted);
-                Ok((log_key, &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
+                let local_replica =
+                    cx.logs.get_mut(log_key).filter(|local_replica| !local_replica.deleted);
+                Ok((log_key, &mut local_replica.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
             });
             let broker = cx.world.image.brokers.get(&report.terms.node_id);
             let entry = Entry { stream, action };

@@ -100,13 +100,13 @@ pub struct Repairs {
 
 /// The log `log_key`, if it is in service and its partition has other replicas.
 fn repairable<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Log<LogMemory>> {
-    let hosted = cx.logs.get(log_key).filter(|it| !it.deleted && !cx.world.stopping)?;
+    let replica = cx.logs.get(log_key).filter(|it| !it.deleted && !cx.world.stopping)?;
     let replicas = &cx
         .world
         .image
-        .partition(hosted.topic_partition.topic, hosted.topic_partition.index)?
+        .partition(replica.topic_partition.topic, replica.topic_partition.index)?
         .replicas;
-    Some(&hosted.partition.log).filter(|log| replicas.len() > 1 && !log.is_failed())
+    Some(&replica.partition.log).filter(|log| replicas.len() > 1 && !log.is_failed())
 }
 
 impl Repairs {
@@ -214,7 +214,7 @@ impl Repairs {
     pub fn unrepaired(&self, cx: &Context<'_>) -> Vec<String> {
         let failed = self.damaged.iter().filter(|(_, damage)| damage.has_failed);
         let logs = failed.filter_map(|(log_key, _)| cx.logs.get(*log_key));
-        logs.map(|hosted| hosted.partition.log.dir().display().to_string()).collect()
+        logs.map(|replica| replica.partition.log.dir().display().to_string()).collect()
     }
 
     /// When [`Repairs::poll`] has something to do even if nothing arrives.
@@ -273,16 +273,16 @@ impl Repairs {
         if brokers.is_empty() {
             return Stage::Sealing { copies };
         }
-        let Some(hosted) = cx.logs.get(task.log_key) else {
+        let Some(replica) = cx.logs.get(task.log_key) else {
             return Stage::Sealing { copies };
         };
         let failures = link.failures();
         if link.poll(cx.core, &cx.shared.cluster.resolver, true) {
             self.lookups = 0;
-            let TopicPartition { topic: topic_id, index } = hosted.topic_partition;
+            let TopicPartition { topic: topic_id, index } = replica.topic_partition;
             if task.warns_others && link.version(&link::API).is_some() {
                 let entries = vec![Entry {
-                    stream: hosted.topic_partition.stream(0),
+                    stream: replica.topic_partition.stream(0),
                     action: Action::Verify,
                 }];
                 let report = Report { entries, ..Report::default() };
@@ -291,7 +291,7 @@ impl Repairs {
             }
             let partitions = vec![FetchPartition {
                 partition: index,
-                fetch_offset: task.check.offset().max(hosted.partition.log.log_start_offset()),
+                fetch_offset: task.check.offset().max(replica.partition.log.log_start_offset()),
                 partition_max_bytes: COPY_BYTES_MAX,
                 ..FetchPartition::default()
             }];
@@ -433,8 +433,8 @@ impl Repairs {
     pub fn job_done(&mut self, cx: &mut Context<'_>, mut check: SegmentCheck, job: RepairJob) {
         let (task, _) = self.running.take().expect("a job belongs to the running task");
         if let RepairJob::Patched(_) | RepairJob::Refilled(_) = job {
-            let hosted = cx.logs.get_mut(task.log_key).expect("a log stays during its patch");
-            hosted.partition.log.end_patch(&mut check);
+            let replica = cx.logs.get_mut(task.log_key).expect("a log stays during its patch");
+            replica.partition.log.end_patch(&mut check);
             cx.disk.handles.close_readers(task.log_key);
             cx.logs.touch(task.log_key);
         }
@@ -525,7 +525,7 @@ fn check(cx: &mut Context<'_>, task: &Task) -> Stage {
 /// Starts to patch the segment with the first of `copies` that fits, if the log allows that now.
 fn patch(cx: &mut Context<'_>, task: &Task, copies: Vec<Fetched>) -> Stage {
     cx.logs.touch(task.log_key);
-    let log = cx.logs.get_mut(task.log_key).map(|hosted| &mut hosted.partition.log);
+    let log = cx.logs.get_mut(task.log_key).map(|replica| &mut replica.partition.log);
     if !log.is_some_and(|log| log.begin_patch(&task.check)) {
         return Stage::Sealing { copies };
     }

@@ -18,25 +18,25 @@ const CHECKPOINT_SECONDS: i64 = 5;
 
 /// Sends the proposal of the leader in `log_key` on its way, if it has a new one.
 pub fn propose_isr(cx: &mut Context<'_>, log_key: LogKey) {
-    if let Some(hosted) = cx.logs.get_mut(log_key)
-        && let Some(change) = hosted.partition.take_isr_change()
+    if let Some(replica) = cx.logs.get_mut(log_key)
+        && let Some(change) = replica.partition.take_isr_change()
     {
         let in_sync =
-            hosted.partition.followers().iter().filter(|it| it.is_in_sync).map(|it| it.id);
+            replica.partition.followers().iter().filter(|it| it.is_in_sync).map(|it| it.id);
         let lagging: Vec<_> =
             in_sync.filter(|id| change.followers.iter().all(|it| it.0 != *id)).collect();
         if !lagging.is_empty() && cx.log_limiter.allow() {
-            let partition = hosted.partition.log.dir().display();
+            let partition = replica.partition.log.dir().display();
             tracing::warn!(%partition, ?lagging, "removing lagging followers from the ISR");
         }
-        cx.shared.cluster.post(MembershipMessage::ChangeIsr(hosted.topic_partition, change));
+        cx.shared.cluster.post(MembershipMessage::ChangeIsr(replica.topic_partition, change));
     }
 }
 
 /// Logs an error if a follower whose last record has `last_epoch` has diverged within the present
 /// leader epoch. That must never happen, because this leader has appended all records of its epoch.
 pub fn check_divergence(cx: &mut Context<'_>, log_key: LogKey, replica_id: i32, last_epoch: i32) {
-    if let Some(partition) = cx.logs.get(log_key).map(|hosted| &hosted.partition)
+    if let Some(partition) = cx.logs.get(log_key).map(|replica| &replica.partition)
         && last_epoch == partition.leader_epoch
         && cx.log_limiter.allow()
     {
@@ -59,9 +59,9 @@ pub fn isr_change_refused(
 ) {
     cx.counters.replication.isr_refusals += 1;
     if let Some(Place::Leader(log_key)) = cx.world.place(topic_partition)
-        && let Some(hosted) = cx.logs.get_mut(log_key)
+        && let Some(replica) = cx.logs.get_mut(log_key)
     {
-        hosted.partition.isr_change_refused(change);
+        replica.partition.isr_change_refused(change);
         cx.logs.touch(log_key);
     }
 }
@@ -78,9 +78,9 @@ impl LagChecks {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
         for log_key in cx.logs.in_set(LogSet::AwaitingFollowers) {
-            let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| !it.deleted) else { continue };
-            hosted.partition.note_skipped_check(self.checked_ms);
-            if hosted.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
+            let Some(replica) = cx.logs.get_mut(log_key).filter(|it| !it.deleted) else { continue };
+            replica.partition.note_skipped_check(self.checked_ms);
+            if replica.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
                 cx.logs.touch(log_key);
             }
         }

@@ -24,7 +24,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_api::fetch::{Claimant, Fetched, Grant, Groups, PartitionFetch, Requester, Tiered};
+use ringlog_api::fetch::{
+    FetchPrincipal, Fetched, Grant, Groups, PartitionFetch, Requester, Tiered,
+};
 use ringlog_api::{ReplyTo, Request, fetch};
 use ringlog_ids::ShardId;
 use ringlog_metadata::Isolation;
@@ -85,7 +87,7 @@ enum Origin {
 
 /// Which partitions the response includes (rule 49 of `wire/PROTOCOL.md`).
 #[derive(Clone, Copy, Debug)]
-enum Reader {
+enum FetchSessionMode {
     /// All requested partitions.
     Sessionless,
     /// All requested partitions; the client also asks for a new session.
@@ -122,10 +124,10 @@ struct Pass {
 #[derive(Debug)]
 pub struct PendingFetch {
     origin: Origin,
-    reader: Reader,
+    session_mode: FetchSessionMode,
     requester: Requester,
     /// Present if the client's rights have to be checked.
-    claimant: Option<Box<Claimant>>,
+    principal: Option<Box<FetchPrincipal>>,
     /// Each topic, with the number of requested partitions that belong to it.
     topics: Groups,
     fetches: Vec<(PartitionFetch, Result<Place, ErrorCode>)>,
@@ -154,8 +156,8 @@ impl PendingFetch {
         PendingFetch {
             origin,
             requester,
-            claimant: None,
-            reader: Reader::Sessionless,
+            principal: None,
+            session_mode: FetchSessionMode::Sessionless,
             topics: Vec::new(),
             bytes_max,
             isolation,
@@ -174,8 +176,8 @@ fn plan(
     cx: &Context<'_>,
     to: ReplyTo,
     view: &RequestView<'_>,
-    reader: Reader,
-    claimant: Option<Box<Claimant>>,
+    session_mode: FetchSessionMode,
+    principal: Option<Box<FetchPrincipal>>,
     follower_wait_max: Duration,
 ) -> PendingFetch {
     let at_least_0 = |n: i32| usize::try_from(n).unwrap_or(0);
@@ -188,8 +190,8 @@ fn plan(
     let mut pending = PendingFetch {
         origin: Origin::Client(to),
         requester,
-        claimant,
-        reader,
+        principal,
+        session_mode,
         topics: Vec::new(),
         fetches: Vec::new(),
         results: Vec::new(),
@@ -201,9 +203,9 @@ fn plan(
         machine: FetchMachine::new(cx.core.now(), wait, is_consumer),
     };
     // With a session, each pass takes its partitions from the session.
-    if !matches!(reader, Reader::Session(_)) {
+    if !matches!(session_mode, FetchSessionMode::Session(_)) {
         (pending.topics, pending.fetches) =
-            fetch::plan(cx.world, view, pending.claimant.as_deref());
+            fetch::plan(cx.world, view, pending.principal.as_deref());
     }
     pending
 }
@@ -283,9 +285,9 @@ impl Fetches {
         grant: Grant,
     ) {
         let to = request.reply_to();
-        let claimant = Claimant::of(cx.world, request, view).map(Box::new);
+        let principal = FetchPrincipal::of(cx.world, request, view).map(Box::new);
         self.of_followers += u64::from(view.replica_id() >= 0);
-        let client = Client { to, claimant, grant };
+        let client = Client { to, principal, grant };
         if view.session_id() == 0 || self.sessions.contains(view.session_id()) {
             self.begin_here(cx, client, view)
         } else {
@@ -295,23 +297,25 @@ impl Fetches {
 
     /// Begins a client's fetch with the sessions that this shard has.
     fn begin_here(&mut self, cx: &mut Context<'_>, client: Client, view: &RequestView<'_>) {
-        let Client { to, claimant, grant } = client;
-        let reader = match self.reader_of(cx, view, claimant.as_ref().map(|it| &it.subject)) {
-            Ok(reader) => reader,
-            Err(code) => return reply_empty(cx, to, code, 0),
-        };
+        let Client { to, principal, grant } = client;
+        let session_mode =
+            match self.session_mode_of(cx, view, principal.as_ref().map(|it| &it.subject)) {
+                Ok(session_mode) => session_mode,
+                Err(code) => return reply_empty(cx, to, code, 0),
+            };
         let Grant::Bytes(bytes_granted) = grant else {
             // The session has taken the request's changes, and reports its partitions next time.
-            let session = if let Reader::Session(_) = reader { view.session_id() } else { 0 };
+            let session =
+                if let FetchSessionMode::Session(_) = session_mode { view.session_id() } else { 0 };
             return reply_empty(cx, to, ErrorCode::None, session);
         };
         let is_new_leader = self.is_new_leader_until > Some(cx.core.now());
         let follower_wait_max = if is_new_leader { NEW_LEADER_WAIT_MAX } else { FETCH_WAIT_MAX };
-        let mut pending = plan(cx, to, view, reader, claimant, follower_wait_max);
+        let mut pending = plan(cx, to, view, session_mode, principal, follower_wait_max);
         pending.bytes_max = pending.bytes_max.min(bytes_granted);
         pending.bytes_min = pending.bytes_min.min(bytes_granted);
         let key = self.pending.insert(pending);
-        if let Reader::Session(session) = reader
+        if let FetchSessionMode::Session(session) = session_mode
             && let Some(session) = self.sessions.get_mut(session)
         {
             session.waiting = Some(key);
@@ -403,7 +407,7 @@ impl Fetches {
     /// The ACLs have changed. Has all waiting fetches and idle partitions of sessions judged anew.
     pub fn rights_changed(&mut self, cx: &mut Context<'_>) {
         self.sessions.activate_all();
-        for key in self.keys_where(|pending| pending.claimant.is_some()) {
+        for key in self.keys_where(|pending| pending.principal.is_some()) {
             self.wake_fetch(cx, key);
         }
     }
@@ -435,17 +439,21 @@ impl Fetches {
 
     /// Reads everything the fetch asks for, once.
     fn fetch_pass(&mut self, cx: &mut Context<'_>, key: FetchKey) {
-        let Some(reader) = self.pending.get(key).map(|pending| pending.reader) else { return };
-        let fetches = match reader {
-            Reader::Session(session) => Some(self.session_fetches(cx, session).unwrap_or_default()),
+        let Some(session_mode) = self.pending.get(key).map(|pending| pending.session_mode) else {
+            return;
+        };
+        let fetches = match session_mode {
+            FetchSessionMode::Session(session) => {
+                Some(self.session_fetches(cx, session).unwrap_or_default())
+            }
             _ => None,
         };
         let Some(pending) = self.pending.get_mut(key) else { return };
         if let Some(fetches) = fetches {
             (pending.topics, pending.fetches) = fetches;
         }
-        if let Some(claimant) = &pending.claimant {
-            claimant.refuse_forbidden(cx.world, &pending.topics, &mut pending.fetches);
+        if let Some(principal) = &pending.principal {
+            principal.refuse_forbidden(cx.world, &pending.topics, &mut pending.fetches);
         }
         pending.pass = pending.pass.wrapping_add(1);
         let pass = pending.pass;
@@ -479,8 +487,8 @@ impl Fetches {
         if is_complete {
             return self.end_pass_if_complete(cx, key);
         }
-        let session = match reader {
-            Reader::Session(session) => Some(session),
+        let session = match session_mode {
+            FetchSessionMode::Session(session) => Some(session),
             _ => None,
         };
         for (shard, fetches) in remote.into_groups() {
@@ -598,11 +606,11 @@ impl Fetches {
         };
         let mut result = replicas::admit(cx, log_key, fetch, requester)
             .unwrap_or_else(|code| Fetched::error(fetch, code));
-        let Some(hosted) = cx.logs.get(log_key).filter(|_| !result.is_urgent()) else {
+        let Some(replica) = cx.logs.get(log_key).filter(|_| !result.is_urgent()) else {
             return (result, None);
         };
         let throttle = match requester {
-            Requester::Follower(id, _) => leader_throttle(cx, &hosted.partition, id),
+            Requester::Follower(id, _) => leader_throttle(cx, &replica.partition, id),
             _ => None,
         };
         if throttle.is_some_and(|(throttle, rate)| throttle.is_exceeded(cx.core.steady_ms(), rate))
@@ -613,8 +621,8 @@ impl Fetches {
         let plan = match reads::read(cx, log_key, offsets, bytes_max, min_one) {
             Ok(Read::Local(from)) => {
                 result.tiered = Tiered::Local(from);
-                let hosted = cx.logs.get(log_key).expect("it was just admitted");
-                hosted.partition.read(from, isolation, bytes_max, min_one)
+                let replica = cx.logs.get(log_key).expect("it was just admitted");
+                replica.partition.read(from, isolation, bytes_max, min_one)
             }
             Ok(Read::Records(slices, aborted)) => {
                 result.tiered = Tiered::Bucket;
@@ -708,9 +716,9 @@ impl Fetches {
         let pending = &mut self.pending[key];
         match self.queues.apply(key, &mut pending.machine, |it| it.after_pass(now, summary)) {
             AfterPass::Respond => return self.respond(cx, key),
-            AfterPass::Watch => match pending.reader {
-                Reader::Session(session) => self.watch_session(cx, key, session),
-                Reader::Sessionless | Reader::New { .. } => {
+            AfterPass::Watch => match pending.session_mode {
+                FetchSessionMode::Session(session) => self.watch_session(cx, key, session),
+                FetchSessionMode::Sessionless | FetchSessionMode::New { .. } => {
                     self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, true)
                 }
             },
@@ -733,8 +741,12 @@ impl Fetches {
         let Some(pending) = self.pending.get(key) else { return };
         for (_, place) in &pending.fetches {
             let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = *place else { continue };
-            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
-            if begin { hosted.partition.watch(watcher) } else { hosted.partition.unwatch(watcher) }
+            let Some(replica) = cx.logs.get_mut(log_key) else { continue };
+            if begin {
+                replica.partition.watch(watcher)
+            } else {
+                replica.partition.unwatch(watcher)
+            }
         }
     }
 
@@ -807,17 +819,17 @@ impl Fetches {
             self.bucket_readers.insert(to.conn, cx.core.now());
         }
         count_fetched(cx, pending.requester, &pending.fetches, &results);
-        let (topics, results, session) = match pending.reader {
-            Reader::Sessionless => (pending.topics, results, 0),
-            Reader::New { by_id } => {
+        let (topics, results, session) = match pending.session_mode {
+            FetchSessionMode::Sessionless => (pending.topics, results, 0),
+            FetchSessionMode::New { by_id } => {
                 let session = self.begin_session(cx, &pending, &results, by_id);
                 (pending.topics, results, session)
             }
-            Reader::Session(session) => {
+            FetchSessionMode::Session(session) => {
                 self.incremental_response(cx, session, key, &pending, results)
             }
         };
-        let gone = session == 0 && matches!(pending.reader, Reader::Session(_));
+        let gone = session == 0 && matches!(pending.session_mode, FetchSessionMode::Session(_));
         let error = if gone { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None };
         let reply = fetch::reply(to, error, session, pending.isolation, &topics, results, cx.world);
         cx.reply(to, reply);
@@ -896,9 +908,9 @@ impl Fetches {
         let Some(pending) = self.pending.get(key) else { return };
         for (fetch, place) in &pending.fetches {
             let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = *place else { continue };
-            let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
+            let Some(replica) = cx.logs.get_mut(log_key) else { continue };
             let watcher = SessionWatcher { shard, session, place: fetch.place };
-            hosted.partition.watch_session(watcher);
+            replica.partition.watch_session(watcher);
         }
     }
 

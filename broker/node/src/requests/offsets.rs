@@ -230,11 +230,11 @@ impl OffsetLookups {
         lookup: &OffsetLookup,
         log_key: LogKey,
     ) -> Result<Result<Found, (i64, i64, i64)>, ErrorCode> {
-        let hosted = cx.logs.get(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let partition = &hosted.partition;
+        let replica = cx.logs.get(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let partition = &replica.partition;
         let leads = match partition.check_epoch(lookup.leader_epoch) {
             // A stalled broker resigns before its partitions learn of the new leader.
-            Ok(()) => cx.world.place(hosted.topic_partition) != Some(Place::Follower(log_key)),
+            Ok(()) => cx.world.place(replica.topic_partition) != Some(Place::Follower(log_key)),
             Err(ErrorCode::NotLeaderOrFollower) => false,
             Err(code) => return Err(code),
         };

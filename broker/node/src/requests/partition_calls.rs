@@ -86,15 +86,15 @@ struct Deletion {
 impl Deletion {
     /// The deletion's result, or `None` while it still waits for followers.
     fn outcome(&self, cx: &mut Context<'_>, log_key: LogKey) -> Option<Result<(), ErrorCode>> {
-        let Some(hosted) = cx.logs.get_mut(log_key).filter(|it| it.partition.is_leader()) else {
+        let Some(replica) = cx.logs.get_mut(log_key).filter(|it| it.partition.is_leader()) else {
             return Some(Err(ErrorCode::NotLeaderOrFollower));
         };
         // An eligible leader replica can be elected without ever fetching again.
         let metadata =
-            cx.world.image.partition(hosted.topic_partition.topic, hosted.topic_partition.index);
+            cx.world.image.partition(replica.topic_partition.topic, replica.topic_partition.index);
         let is_awaited =
             |id| cx.world.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
-        if hosted.partition.confirm_deletion(self.log_start, is_awaited) {
+        if replica.partition.confirm_deletion(self.log_start, is_awaited) {
             Some(Ok(()))
         } else {
             (self.deadline_ms <= cx.core.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))
@@ -513,8 +513,8 @@ fn replica<'a>(
             return Err(ErrorCode::NotLeaderOrFollower);
         }
     };
-    let hosted = cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted);
-    Ok((log_key, &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
+    let local_replica = cx.logs.get_mut(log_key).filter(|local_replica| !local_replica.deleted);
+    Ok((log_key, &mut local_replica.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
 }
 
 fn find_epoch_end(

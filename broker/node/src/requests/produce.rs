@@ -59,7 +59,7 @@ use self::slow::{Allowance, REQUEST_WORK, TURN_WORK};
 use self::verify::{PendingVerification, Unverified, origin_of};
 use self::waiting::Queues;
 use crate::context::Context;
-use crate::context::logs::Hosted;
+use crate::context::logs::LocalReplica;
 use crate::context::outbox::ToClient;
 use crate::memory::account::Use;
 use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
@@ -273,15 +273,15 @@ fn transient_wait(
 ) -> Option<Wait> {
     // Each partition of a request may begin a chunk, however small its batch is.
     let has_memory = cx.make_room_for_records(bytes) || cx.core.pool().free_bytes() > 0;
-    let hosted = cx.logs.get(log_key)?;
+    let replica = cx.logs.get(log_key)?;
     let is_moving = match stage {
         // A verification holds only for this opening of the log.
-        Stage::Verified(..) => hosted.is_switching(),
-        Stage::Received | Stage::Checked => hosted.move_step.is_some(),
+        Stage::Verified(..) => replica.is_switching(),
+        Stage::Received | Stage::Checked => replica.move_step.is_some(),
     };
     let reason = if is_moving {
         Wait::Log
-    } else if hosted.partition.log.has_many_unsealed_segments() {
+    } else if replica.partition.log.has_many_unsealed_segments() {
         Wait::Roll
     } else if !has_memory {
         Wait::RecordMemory
@@ -289,7 +289,7 @@ fn transient_wait(
         return None;
     };
     let is_lasting =
-        hosted.deleted || hosted.partition.log.is_failed() || cx.log_dir(log_key).is_down();
+        replica.deleted || replica.partition.log.is_failed() || cx.log_dir(log_key).is_down();
     // Waiting would not help such a log, so the batch goes on and is refused.
     (!is_lasting).then_some(reason)
 }
@@ -396,19 +396,19 @@ const BEHIND_REFUSED_BATCH: &str =
 /// Refuses a batch for which no disk space was reserved, or that would overtake a refused one.
 fn admit_in_order(
     sequences: &mut EarlyProducers,
-    hosted: &Hosted,
+    replica: &LocalReplica,
     header: &BatchHeader,
     is_overtaking: bool,
     reserved: Result<(), &'static str>,
     steady_ms: i64,
 ) -> Result<(), ProduceError> {
     // A log that knows the producer detects sequence gaps itself.
-    let is_unknown = || hosted.partition.log.producers().get(header.producer_id).is_none();
+    let is_unknown = || replica.partition.log.producers().get(header.producer_id).is_none();
     let overtakes =
-        (sequences.must_wait(hosted.topic_partition, header) || is_overtaking) && is_unknown();
+        (sequences.must_wait(replica.topic_partition, header) || is_overtaking) && is_unknown();
     if let Err(why) = reserved {
         if is_unknown() {
-            sequences.refused(hosted.topic_partition, header, steady_ms);
+            sequences.refused(replica.topic_partition, header, steady_ms);
         }
         return Err(ProduceError::new(ErrorCode::KafkaStorageError, why));
     }
@@ -817,9 +817,10 @@ impl Produces {
         }
         let gone =
             || ProduceError::new(ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
-        let hosted = cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted).ok_or_else(gone)?;
+        let replica =
+            cx.logs.get_mut(log_key).filter(|replica| !replica.deleted).ok_or_else(gone)?;
         let now_ms = cx.core.wall_ms();
-        let context = params.context(&hosted.partition.rules, now_ms);
+        let context = params.context(&replica.partition.rules, now_ms);
         let batch = match stage {
             Stage::Received => {
                 let checked = params.allowance.check(records, context, &mut self.codecs)?;
@@ -830,21 +831,21 @@ impl Produces {
         let header = *batch.header();
         // A batch that has to wait passes here again, so the log cannot change before the append.
         if let Some(condition) = Condition::of(&header) {
-            check_condition(&hosted.partition, condition)?;
+            check_condition(&replica.partition, condition)?;
         }
 
-        let log_dir = &cx.shared.dirs.open[hosted.dir];
-        let space = &mut cx.disk.dirs[hosted.dir].space;
+        let log_dir = &cx.shared.dirs.open[replica.dir];
+        let space = &mut cx.disk.dirs[replica.dir].space;
         let reserved = reserve_disk_space(log_dir, space, header.size());
         if reserved.is_err() && log_dir.space.is_full() {
-            let whom = format_args!("the producers of {}", hosted.partition.topic.name);
+            let whom = format_args!("the producers of {}", replica.partition.topic.name);
             cx.counters.refusals.note(cx.core.steady_ms(), Lack::DiskSpace, Fault::Broker, &whom);
         }
         let sequences = &mut self.refused_sequences;
         let steady_ms = cx.core.steady_ms();
-        admit_in_order(sequences, hosted, &header, params.is_overtaking, reserved, steady_ms)?;
+        admit_in_order(sequences, replica, &header, params.is_overtaking, reserved, steady_ms)?;
 
-        let partition = &mut hosted.partition;
+        let partition = &mut replica.partition;
         let origin = origin_of(params.version);
         let claim = cx.world.claim(params.transactional_id.as_deref().unwrap_or_default());
         let memory = &mut PoolMemory(cx.core.pool());
@@ -872,7 +873,7 @@ impl Produces {
         let appended = appended.map_err(|error| {
             if is_retried_by_producer(error) {
                 self.refused_sequences.refused(
-                    hosted.topic_partition,
+                    replica.topic_partition,
                     &header,
                     cx.core.steady_ms(),
                 );
@@ -881,10 +882,10 @@ impl Produces {
         })?;
 
         if !appended.duplicate {
-            cx.disk.dirs[hosted.dir].space.appended(header.size() as u64);
+            cx.disk.dirs[replica.dir].space.appended(header.size() as u64);
         }
         let record_count = (appended.last_offset + 1 - appended.base_offset) as u64;
-        hosted.counts.appended(record_count, header.size());
+        replica.counts.appended(record_count, header.size());
         cx.counters.traffic.messages_in += record_count;
         cx.counters.traffic.bytes_in += header.size() as u64;
         cx.counters.copied.to_log += copied as u64;
@@ -1006,7 +1007,9 @@ impl Produces {
     /// The log `log_key` has failed: the retries of its unacknowledged batches must not be
     /// overtaken.
     pub fn log_failed(&mut self, cx: &Context<'_>, log_key: LogKey) {
-        let Some(Hosted { topic_partition, partition, .. }) = cx.logs.get(log_key) else { return };
+        let Some(LocalReplica { topic_partition, partition, .. }) = cx.logs.get(log_key) else {
+            return;
+        };
         let producers = partition.log.producers();
         let now_ms = cx.core.steady_ms();
         self.refused_sequences.log_failed(

@@ -83,8 +83,8 @@ pub fn append_marker(
 
 /// The partition `log_key`, if this shard leads it.
 fn led<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Partition<LogMemory>> {
-    let hosted = cx.logs.get(log_key).filter(|it| !it.deleted)?;
-    hosted.partition.is_leader().then_some(&hosted.partition)
+    let replica = cx.logs.get(log_key).filter(|it| !it.deleted)?;
+    replica.partition.is_leader().then_some(&replica.partition)
 }
 
 /// What the rules need to know of the partition `log_key`, if this shard leads it.

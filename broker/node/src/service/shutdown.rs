@@ -10,7 +10,7 @@ use ringlog_partition::slab::LogKey;
 
 use crate::clients::Clients;
 use crate::context::Context;
-use crate::context::logs::Hosted;
+use crate::context::logs::LocalReplica;
 use crate::context::shared::StoppedShard;
 use crate::message::ShardMessage;
 use crate::parts::Parts;
@@ -63,7 +63,8 @@ impl Shutdown {
     /// Once nothing is in flight, puts every log into the shared state, and stops the shard.
     pub fn try_to_finish(&mut self, cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
         let busy = |log_key: LogKey| {
-            let writes = |it: &Hosted| it.waits_to_write.contains(&true) || it.is_being_rescued;
+            let writes =
+                |it: &LocalReplica| it.waits_to_write.contains(&true) || it.is_being_rescued;
             cx.logs.get(log_key).is_some_and(|it| writes(it) || !it.partition.is_quiet())
         };
         let is_settled =

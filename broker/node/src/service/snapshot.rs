@@ -47,7 +47,7 @@ pub fn snapshot(
                     if failed.binary_search(log_key).is_ok() =>
                 {
                     logs_failed += 1;
-                    let log = cx.logs.get(*log_key).map(|hosted| &hosted.partition.log);
+                    let log = cx.logs.get(*log_key).map(|replica| &replica.partition.log);
                     let failure = log.and_then(|log| log.failure());
                     let is_lost = failure.is_some_and(|failure| failure.is_flush());
                     *(if is_lost { &mut logs_lost } else { &mut logs_open }) += 1;
@@ -179,8 +179,8 @@ fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
     if !is_low.contains(&true) {
         return Vec::new();
     }
-    let hosted = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
-    let sizes = hosted.filter(|it| is_low[it.dir] && !it.deleted).map(|it| ReplicaSize {
+    let replica = cx.logs.keys().filter_map(|log_key| cx.logs.get(log_key));
+    let sizes = replica.filter(|it| is_low[it.dir] && !it.deleted).map(|it| ReplicaSize {
         dir: it.dir,
         topic: it.partition.topic.clone(),
         bytes: it.partition.log.size_bytes(),
@@ -243,15 +243,15 @@ fn walk_logs(
     let mut cached = 0;
     let mut by_topic: HashMap<Uuid, TopicCounters> = cx.counters.apart.clone();
     for log_key in cx.logs.keys() {
-        let Some(hosted) = cx.logs.get(log_key) else { continue };
-        let partition = &hosted.partition;
+        let Some(replica) = cx.logs.get(log_key) else { continue };
+        let partition = &replica.partition;
         cached += partition.log.clean_bytes();
-        if hosted.deleted {
-            figures.gone.add(&hosted.counts);
+        if replica.deleted {
+            figures.gone.add(&replica.counts);
             continue;
         }
-        by_topic.entry(hosted.topic_partition.topic).or_default().add(&hosted.counts);
-        if partition.log.is_failed() || outages.contains(hosted.topic_partition) {
+        by_topic.entry(replica.topic_partition.topic).or_default().add(&replica.counts);
+        if partition.log.is_failed() || outages.contains(replica.topic_partition) {
             figures.partitions_offline += usize::from(!partition.log.is_failed());
             continue;
         }

@@ -20,8 +20,8 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
 use ringlog_wire::batch::end_offset;
 
-use super::hosted::{Hosted, Mail, MailError};
 use super::partitions::SharePartitions;
+use super::share_partition::{LocalSharePartition, Mail, MailError};
 use crate::context::Context;
 use crate::files::read::READ_BYTES_MAX;
 use crate::message::Completion;
@@ -34,7 +34,7 @@ const BATCHES_MAX: usize = 8;
 const LETTERS_MAX: usize = 1000;
 
 /// A batch under way.
-struct Parcel {
+struct PendingDeadLetterBatch {
     mailbox: Mailbox,
     /// The offsets of the records whose letters it has. They are known once it is built.
     offsets: Vec<i64>,
@@ -42,9 +42,9 @@ struct Parcel {
 
 /// The dead letters that one shard is writing.
 #[derive(Default)]
-pub struct Post {
+pub struct DeadLetterWriter {
     /// The batches under way, by the key of their share partition.
-    parcels: BTreeMap<SharePartitionKey, Parcel>,
+    parcels: BTreeMap<SharePartitionKey, PendingDeadLetterBatch>,
     /// The topics that the controller was asked for, each with the reason if it has refused.
     creations: BTreeMap<String, Creation>,
 }
@@ -58,7 +58,7 @@ enum Creation {
     },
 }
 
-impl Post {
+impl DeadLetterWriter {
     /// Begins the batches of the share partitions that have letters, as far as there is room.
     pub fn begin(
         &mut self,
@@ -67,12 +67,13 @@ impl Post {
         fetches: &mut Fetches,
     ) {
         while self.parcels.len() < BATCHES_MAX
-            && let Some(hosted) = partitions.next_with_letters()
+            && let Some(share_partition) = partitions.next_with_letters()
         {
-            let key = hosted.key;
-            hosted.mail = self.begin_batch(cx, hosted, fetches).unwrap_or_else(Mail::Paused);
-            if matches!(hosted.mail, Mail::Idle) {
-                hosted.mail_trouble = None;
+            let key = share_partition.key;
+            share_partition.mail =
+                self.begin_batch(cx, share_partition, fetches).unwrap_or_else(Mail::Paused);
+            if matches!(share_partition.mail, Mail::Idle) {
+                share_partition.mail_trouble = None;
                 partitions.settle(cx, key);
             }
         }
@@ -82,36 +83,37 @@ impl Post {
     fn begin_batch(
         &mut self,
         cx: &mut Context<'_>,
-        hosted: &mut Hosted,
+        share_partition: &mut LocalSharePartition,
         fetches: &mut Fetches,
     ) -> Result<Mail, MailError> {
-        let letters_max = match hosted.oversized_letters.len() {
+        let letters_max = match share_partition.oversized_letters.len() {
             0 => LETTERS_MAX,
             count => count.div_ceil(2),
         };
-        let due = hosted.letters(cx, letters_max);
+        let due = share_partition.letters(cx, letters_max);
         let Some(mut all) = due.filter(|all| !all.is_empty()) else { return Ok(Mail::Idle) };
-        let group = hosted.name.group.to_string();
-        let partition = hosted.name.partition;
+        let group = share_partition.name.group.to_string();
+        let partition = share_partition.name.partition;
         let mut mailbox = match dead_letters::route(cx.world.config_sources(), &group, partition) {
             Route::To(mailbox) => mailbox,
             Route::Blocked(why) => return Err(MailError::Blocked(why)),
             Route::Create(topic) => return Err(self.create(cx, topic)),
             Route::None => {
-                hosted.call(cx, |machine, _| machine.give_up_letters());
+                share_partition.call(cx, |machine, _| machine.give_up_letters());
                 return Ok(Mail::Idle);
             }
         };
-        if hosted.oversized_letters == [all[0].offset] {
+        if share_partition.oversized_letters == [all[0].offset] {
             mailbox.wants_copies = false;
         }
         let originals = if mailbox.wants_copies {
-            originals(cx, hosted, fetches, &mut all)?
+            originals(cx, share_partition, fetches, &mut all)?
         } else {
             Some(Vec::new())
         };
         let Some(originals) = originals else { return Ok(Mail::Reading) };
-        let topic = cx.world.topics.with_id(hosted.name.topic).ok_or(MailError::TopicGone)?;
+        let topic =
+            cx.world.topics.with_id(share_partition.name.topic).ok_or(MailError::TopicGone)?;
         let letters = Letters {
             group,
             topic: topic.name.name.to_string(),
@@ -120,8 +122,8 @@ impl Post {
             now_ms: cx.core.wall_ms(),
             batch_bytes_max: mailbox.batch_bytes_max,
         };
-        let key = hosted.key;
-        self.parcels.insert(key, Parcel { mailbox, offsets: Vec::new() });
+        let key = share_partition.key;
+        self.parcels.insert(key, PendingDeadLetterBatch { mailbox, offsets: Vec::new() });
         cx.spawn_unordered(move || {
             let pieces: Vec<&[u8]> = originals.iter().map(|slice| &slice[..]).collect();
             let (batch, offsets) = letters.batch(&pieces.concat());
@@ -183,7 +185,9 @@ impl Post {
         key: SharePartitionKey,
         error: ErrorCode,
     ) {
-        let Some(Parcel { mailbox, offsets }) = self.parcels.remove(&key) else { return };
+        let Some(PendingDeadLetterBatch { mailbox, offsets }) = self.parcels.remove(&key) else {
+            return;
+        };
         let result = match error {
             ErrorCode::None => Ok(offsets),
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge
@@ -207,20 +211,21 @@ impl Post {
 /// `all`. Returns `None` while the batches are being read from the disk.
 fn originals(
     cx: &mut Context<'_>,
-    hosted: &mut Hosted,
+    share_partition: &mut LocalSharePartition,
     fetches: &mut Fetches,
     all: &mut Vec<Letter>,
 ) -> Result<Option<Vec<Slice>>, MailError> {
-    if hosted.may_come_back(cx, all[0].offset) {
+    if share_partition.may_come_back(cx, all[0].offset) {
         return Err(MailError::NotReadableYet);
     }
-    let log_start = cx.logs.get(hosted.log_key).map_or(0, |it| it.partition.earliest_offset());
+    let log_start =
+        cx.logs.get(share_partition.log_key).map_or(0, |it| it.partition.earliest_offset());
     if all[0].offset < log_start {
         all.retain(|letter| letter.offset < log_start);
         return Ok(Some(Vec::new()));
     }
     let from = all[0].offset;
-    let Some(fetched) = hosted.read_log(cx, fetches, true, from, READ_BYTES_MAX) else {
+    let Some(fetched) = share_partition.read_log(cx, fetches, true, from, READ_BYTES_MAX) else {
         return Ok(None);
     };
     match end_offset(fetched.slices.iter().map(|slice| &slice[..])).filter(|end| *end > from) {

@@ -19,10 +19,10 @@
 //! work, and a new record costs the same however many of them wait.
 
 mod dead_letters;
-mod hosted;
 mod memory;
 mod partitions;
 mod requests;
+mod share_partition;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -34,7 +34,7 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::group_config::{ShareSettings, share_settings};
 use rustc_hash::FxHashMap;
 
-use self::dead_letters::Post;
+use self::dead_letters::DeadLetterWriter;
 use self::partitions::SharePartitions;
 use self::requests::ShareRequests;
 use crate::context::Context;
@@ -49,7 +49,7 @@ const SETTINGS_MAX: usize = 256;
 pub struct Shares {
     pub requests: ShareRequests,
     pub partitions: SharePartitions,
-    pub post: Post,
+    pub post: DeadLetterWriter,
     /// The settings of groups, since the last change of the metadata.
     settings: FxHashMap<Arc<str>, ShareSettings>,
 }

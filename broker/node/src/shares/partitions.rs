@@ -24,8 +24,10 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 use rustc_hash::FxHashMap;
 
-use super::hosted::{BROKEN, DiskRead, EntryId, Hosted, Mail, MailError, Stage};
 use super::memory::Holders;
+use super::share_partition::{
+    BROKEN, DiskRead, EntryId, LocalSharePartition, Mail, MailError, Stage,
+};
 use crate::context::Context;
 use crate::message::event::ShareEvent;
 use crate::message::share::{Change, ShareMessage, Visit};
@@ -33,7 +35,7 @@ use crate::requests::fetch::Fetches;
 use crate::requests::offsets::OffsetLookups;
 
 /// The memory of a share partition without its group's id and its state machine, in bytes.
-const HOSTED_BYTES: usize = 1 << 10;
+const SHARE_PARTITION_BYTES: usize = 1 << 10;
 /// After how many milliseconds without a fetch a share partition is dropped from memory.
 const IDLE_MS: i64 = 60_000;
 /// The shortest time between two searches for locks that have run out, in milliseconds. A search
@@ -49,7 +51,7 @@ const NOT_LEADER: Refusal = (ErrorCode::NotLeaderOrFollower, "");
 /// The share partitions of one shard.
 #[derive(Default)]
 pub struct SharePartitions {
-    all: Slab<SharePartitionKey, Hosted>,
+    all: Slab<SharePartitionKey, LocalSharePartition>,
     /// Their keys, by log and group.
     by_log: FxHashMap<LogKey, BTreeMap<Arc<str>, SharePartitionKey>>,
     /// No lock runs out before this time on the steady clock, in milliseconds.
@@ -112,12 +114,12 @@ impl SharePartitions {
             return Ok(key);
         }
         let mut memory = self.holders.holding(cx, client);
-        if !memory.try_set(HOSTED_BYTES + group.len()) {
+        if !memory.try_set(SHARE_PARTITION_BYTES + group.len()) {
             self.holders.refused(cx, client);
             return Err(ErrorCode::UnknownServerError);
         }
         let key = next_key(&mut self.all);
-        let mut hosted = Hosted {
+        let mut share_partition = LocalSharePartition {
             key,
             name: ShareKey {
                 group: Arc::clone(group),
@@ -140,55 +142,57 @@ impl SharePartitions {
             oversized_letters: Vec::new(),
             memory,
         };
-        hosted.load(cx);
+        share_partition.load(cx);
         self.by_log.entry(log_key).or_default().insert(Arc::clone(group), key);
-        Ok(self.all.insert(hosted))
+        Ok(self.all.insert(share_partition))
     }
 
     /// Drops a share partition. Its unconfirmed acknowledgements fail with `refusal`.
     fn remove(&mut self, cx: &mut Context<'_>, key: SharePartitionKey, refusal: Refusal) {
-        let Some(hosted) = self.all.remove(key) else { return };
-        if let Some(groups) = self.by_log.get_mut(&hosted.log_key) {
-            groups.remove(&hosted.name.group);
+        let Some(share_partition) = self.all.remove(key) else { return };
+        if let Some(groups) = self.by_log.get_mut(&share_partition.log_key) {
+            groups.remove(&share_partition.name.group);
             if groups.is_empty() {
-                self.by_log.remove(&hosted.log_key);
+                self.by_log.remove(&share_partition.log_key);
             }
         }
-        for (_, entry_id) in &hosted.unconfirmed {
+        for (_, entry_id) in &share_partition.unconfirmed {
             entry_id.acknowledged(cx, Some(refusal));
         }
-        for entry_id in &hosted.queue {
+        for entry_id in &share_partition.queue {
             entry_id.wake(cx);
         }
     }
 
     /// Does what a change of a share partition may have made due.
     pub fn settle(&mut self, cx: &mut Context<'_>, key: SharePartitionKey) {
-        let Some(hosted) = self.all.get_mut(key) else { return };
+        let Some(share_partition) = self.all.get_mut(key) else { return };
         // An acknowledgement does not wait for the tick.
-        if !hosted.is_stalled || !hosted.unconfirmed.is_empty() {
-            hosted.write(cx);
+        if !share_partition.is_stalled || !share_partition.unconfirmed.is_empty() {
+            share_partition.write(cx);
         }
-        hosted.wake_first(cx);
-        if let Stage::Ready(machine) = &hosted.stage {
+        share_partition.wake_first(cx);
+        if let Stage::Ready(machine) = &share_partition.stage {
             self.expiry_ms = self.expiry_ms.into_iter().chain(machine.expiry_ms()).min();
-            hosted.memory.set(HOSTED_BYTES + hosted.name.group.len() + machine.bytes());
+            share_partition
+                .memory
+                .set(SHARE_PARTITION_BYTES + share_partition.name.group.len() + machine.bytes());
         }
-        if matches!(hosted.mail, Mail::Idle) {
-            match hosted.letters(cx, 1).map(|due| due.is_empty()) {
+        if matches!(share_partition.mail, Mail::Idle) {
+            match share_partition.letters(cx, 1).map(|due| due.is_empty()) {
                 Some(false) => {
-                    hosted.mail = Mail::Busy;
+                    share_partition.mail = Mail::Busy;
                     self.with_letters.push_back(key);
                     cx.emit(ShareEvent::DeadLettersDue);
                 }
-                Some(true) => hosted.mail_trouble = None,
+                Some(true) => share_partition.mail_trouble = None,
                 None => {}
             }
         }
     }
 
     /// The share partition whose turn it is to write dead letters.
-    pub fn next_with_letters(&mut self) -> Option<&mut Hosted> {
+    pub fn next_with_letters(&mut self) -> Option<&mut LocalSharePartition> {
         let mut keys = std::iter::from_fn(|| self.with_letters.pop_front());
         let key = keys.find(|key| self.all.get(*key).is_some())?;
         self.all.get_mut(key)
@@ -201,9 +205,9 @@ impl SharePartitions {
         key: SharePartitionKey,
         offsets: Vec<i64>,
     ) {
-        let Some(hosted) = self.all.get_mut(key) else { return };
-        hosted.oversized_letters = offsets;
-        hosted.mail = Mail::Idle;
+        let Some(share_partition) = self.all.get_mut(key) else { return };
+        share_partition.oversized_letters = offsets;
+        share_partition.mail = Mail::Idle;
         self.settle(cx, key);
     }
 
@@ -215,25 +219,25 @@ impl SharePartitions {
         result: Result<Vec<i64>, MailError>,
     ) {
         self.tally.dead_lettered += result.as_ref().map_or(0, Vec::len) as u64;
-        let Some(hosted) = self.all.get_mut(key) else { return };
-        hosted.oversized_letters = Vec::new();
+        let Some(share_partition) = self.all.get_mut(key) else { return };
+        share_partition.oversized_letters = Vec::new();
         match result {
             Ok(offsets) => {
-                hosted.call(cx, |machine, _| machine.letters_done(&offsets));
-                hosted.mail = Mail::Idle;
-                hosted.mail_trouble = None;
+                share_partition.call(cx, |machine, _| machine.letters_done(&offsets));
+                share_partition.mail = Mail::Idle;
+                share_partition.mail_trouble = None;
                 self.settle(cx, key);
             }
-            Err(why) => hosted.mail = Mail::Paused(why),
+            Err(why) => share_partition.mail = Mail::Paused(why),
         }
     }
 
     /// The group of a share partition whose dead letters keep failing, with the reason.
     pub fn stuck_letters(&self) -> Option<(String, String)> {
         self.all.keys().find_map(|key| {
-            let hosted = self.all.get(key)?;
-            let (why, ticks) = hosted.mail_trouble.as_ref()?;
-            (*ticks >= STUCK_TICKS).then(|| (hosted.name.group.to_string(), why.clone()))
+            let share_partition = self.all.get(key)?;
+            let (why, ticks) = share_partition.mail_trouble.as_ref()?;
+            (*ticks >= STUCK_TICKS).then(|| (share_partition.name.group.to_string(), why.clone()))
         })
     }
 
@@ -250,33 +254,33 @@ impl SharePartitions {
         let found = log_key_of(cx, topic_partition).and_then(|log_key| {
             self.find(log_key, &session.group).ok_or(ErrorCode::UnknownTopicOrPartition)
         });
-        let (key, hosted) = match (found, &change) {
+        let (key, share_partition) = match (found, &change) {
             (Ok(key), _) => (key, self.all.get_mut(key).expect("the index is current")),
             (Err(code), &Change::Acknowledge { request, entry, .. }) => {
                 return EntryId { shard: from, request, entry }.acknowledged(cx, Some((code, "")));
             }
             (Err(_), _) => return,
         };
-        hosted.settings = settings;
+        share_partition.settings = settings;
         match change {
             // The group may have been empty, and its offset may have been reset meanwhile.
-            Change::Join if hosted.is_at_rest() => hosted.load(cx),
+            Change::Join if share_partition.is_at_rest() => share_partition.load(cx),
             Change::Join => {}
             Change::Release => {
-                hosted
+                share_partition
                     .run(cx, &mut self.tally, |it, turn| it.release_session(turn, &session.holder));
             }
             Change::Acknowledge { request, entry, acknowledgements } => {
                 let entry_id = EntryId { shard: from, request, entry };
-                let write = hosted.run(cx, &mut self.tally, |machine, turn| {
+                let write = share_partition.run(cx, &mut self.tally, |machine, turn| {
                     let write =
                         machine.acknowledge(turn, &session.holder.member, &acknowledgements)?;
                     Ok(Some(write).filter(|write| !machine.is_stored(*write)))
                 });
                 let not_held = (ErrorCode::InvalidRecordState, "The member holds no records.");
-                let is_broken = matches!(hosted.stage, Stage::Broken { .. });
+                let is_broken = matches!(share_partition.stage, Stage::Broken { .. });
                 match write.unwrap_or(Err(if is_broken { BROKEN } else { not_held })) {
-                    Ok(Some(write)) => hosted.unconfirmed.push_back((write, entry_id)),
+                    Ok(Some(write)) => share_partition.unconfirmed.push_back((write, entry_id)),
                     answer => entry_id.acknowledged(cx, answer.err()),
                 }
             }
@@ -305,24 +309,32 @@ impl SharePartitions {
             let entry_id = EntryId { shard: from, request: *request, entry: portion.entry };
             match self.find_or_load(cx, session, settings, portion.topic_partition) {
                 Ok(key) => {
-                    let hosted = self.all.get_mut(key).expect("it was just found");
-                    hosted.settings = settings;
-                    hosted.visited_ms = cx.core.steady_ms();
-                    if hosted.stage.error().is_none()
-                        && hosted.queue.front().is_none_or(|first| *first == entry_id)
+                    let share_partition = self.all.get_mut(key).expect("it was just found");
+                    share_partition.settings = settings;
+                    share_partition.visited_ms = cx.core.steady_ms();
+                    if share_partition.stage.error().is_none()
+                        && share_partition.queue.front().is_none_or(|first| *first == entry_id)
                     {
-                        hosted.is_woken = false;
+                        share_partition.is_woken = false;
                         let holder = &session.holder;
-                        if hosted.deliver(cx, fetches, &mut self.tally, holder, budget, portion) {
+                        if share_partition.deliver(
+                            cx,
+                            fetches,
+                            &mut self.tally,
+                            holder,
+                            budget,
+                            portion,
+                        ) {
                             changed.push(key);
                         }
                     }
-                    let is_loading = matches!(hosted.stage, Stage::Loading) && !hosted.is_stalled;
+                    let is_loading = matches!(share_partition.stage, Stage::Loading)
+                        && !share_partition.is_stalled;
                     if is_loading && portion.is_first && budget.is_slow {
                         budget.awaits_disk = true;
-                        hosted.is_backlog_awaited = true;
+                        share_partition.is_backlog_awaited = true;
                     }
-                    if let Some(code) = hosted.stage.error() {
+                    if let Some(code) = share_partition.stage.error() {
                         // After a panic, nobody holds the records that this visit has acquired.
                         portion.error = code;
                         portion.acquired = vec![];
@@ -337,24 +349,25 @@ impl SharePartitions {
             }
         }
         for (at, key, entry_id) in visited {
-            let (portion, Some(hosted)) = (&mut portions[at], self.all.get_mut(key)) else {
+            let (portion, Some(share_partition)) = (&mut portions[at], self.all.get_mut(key))
+            else {
                 continue;
             };
             portion.awaits_backlog = budget.is_satisfied()
                 && !budget.is_served()
                 && portion.error.is_none()
-                && hosted.may_have_backlog(cx);
-            hosted.is_backlog_awaited |= portion.awaits_backlog;
+                && share_partition.may_have_backlog(cx);
+            share_partition.is_backlog_awaited |= portion.awaits_backlog;
             let waits = !budget.is_satisfied() || portion.awaits_backlog;
             let mut is_queued = portion.queue == Some(key);
             // A fetch that has got records lets the others go first.
             if is_queued && (!waits || !portion.acquired.is_empty()) {
-                hosted.leave(from, entry_id.request);
+                share_partition.leave(from, entry_id.request);
                 changed.push(key);
                 is_queued = false;
             }
             if !is_queued && waits {
-                hosted.queue.push_back(entry_id);
+                share_partition.queue.push_back(entry_id);
             }
             portion.queue = waits.then_some(key);
         }
@@ -373,9 +386,9 @@ impl SharePartitions {
         queues: &[SharePartitionKey],
     ) {
         for key in queues {
-            if let Some(hosted) = self.all.get_mut(*key) {
-                hosted.leave(shard, request);
-                hosted.wake_first(cx);
+            if let Some(share_partition) = self.all.get_mut(*key) {
+                share_partition.leave(shard, request);
+                share_partition.wake_first(cx);
             }
         }
     }
@@ -388,23 +401,24 @@ impl SharePartitions {
         key: SharePartitionKey,
         result: StateResult,
     ) {
-        let Some(hosted) = self.all.get_mut(key) else { return };
+        let Some(share_partition) = self.all.get_mut(key) else { return };
         let error = result.as_ref().err().map(|error| for_client(error.code));
-        hosted.is_stalled = error == Some(ErrorCode::CoordinatorNotAvailable);
+        share_partition.is_stalled = error == Some(ErrorCode::CoordinatorNotAvailable);
         if let Err(error) = &result {
             self.state_errors += 1;
-            log_failure(cx, hosted, error);
+            log_failure(cx, share_partition, error);
         }
-        match (&hosted.stage, result) {
+        match (&share_partition.stage, result) {
             (Stage::Broken { .. }, _) => {}
-            (Stage::Ready(_), _) if error.is_none() || hosted.is_stalled => {
-                let ended = hosted.call(cx, |machine, _| machine.end_write(error.is_none()));
+            (Stage::Ready(_), _) if error.is_none() || share_partition.is_stalled => {
+                let ended =
+                    share_partition.call(cx, |machine, _| machine.end_write(error.is_none()));
                 let Some(ended) = ended else { return };
                 let why = "The share coordinator is not available. The outcome is unknown.";
-                while let Some(&(write, entry_id)) = hosted.unconfirmed.front()
+                while let Some(&(write, entry_id)) = share_partition.unconfirmed.front()
                     && write <= ended
                 {
-                    hosted.unconfirmed.pop_front();
+                    share_partition.unconfirmed.pop_front();
                     entry_id.acknowledged(cx, error.map(|code| (code, why)));
                 }
             }
@@ -413,11 +427,13 @@ impl SharePartitions {
                 return self.remove(cx, key, error.map_or(NOT_LEADER, |code| (code, why)));
             }
             // Java's consumer would throw COORDINATOR_NOT_AVAILABLE from `poll`.
-            (_, Err(_)) => hosted.stage = Stage::Failed(error.filter(|_| !hosted.is_stalled)),
-            (_, Ok(state)) if state.start_offset >= 0 => {
-                hosted.start(cx, || SharePartition::load(&state));
+            (_, Err(_)) => {
+                share_partition.stage = Stage::Failed(error.filter(|_| !share_partition.is_stalled))
             }
-            (_, Ok(state)) => seek(cx, offsets, hosted, state.state_epoch),
+            (_, Ok(state)) if state.start_offset >= 0 => {
+                share_partition.start(cx, || SharePartition::load(&state));
+            }
+            (_, Ok(state)) => seek(cx, offsets, share_partition, state.state_epoch),
         }
         self.settle(cx, key);
     }
@@ -429,12 +445,14 @@ impl SharePartitions {
         key: SharePartitionKey,
         found: OffsetFound,
     ) {
-        let Some(hosted) = self.all.get_mut(key) else { return };
-        let Stage::Seeking { state_epoch, end } = hosted.stage else { return };
+        let Some(share_partition) = self.all.get_mut(key) else { return };
+        let Stage::Seeking { state_epoch, end } = share_partition.stage else { return };
         let start = if found.offset >= 0 { found.offset } else { end };
-        let wants_old_records = hosted.settings.auto_offset_reset != OffsetReset::Latest;
-        hosted.stage = match found.error {
-            ErrorCode::None if wants_old_records && hosted.may_come_back(cx, start - 1) => {
+        let wants_old_records = share_partition.settings.auto_offset_reset != OffsetReset::Latest;
+        share_partition.stage = match found.error {
+            ErrorCode::None
+                if wants_old_records && share_partition.may_come_back(cx, start - 1) =>
+            {
                 Stage::Failed(None)
             }
             ErrorCode::None => {
@@ -454,12 +472,12 @@ impl SharePartitions {
         from: i64,
         fetched: Box<Fetched>,
     ) {
-        if let Some(hosted) = self.all.get_mut(key) {
-            hosted.read_done(from, fetched);
+        if let Some(share_partition) = self.all.get_mut(key) {
+            share_partition.read_done(from, fetched);
             // After a read without batches, a fetch would only repeat it. The tick wakes that one.
-            if matches!(hosted.disk_read, DiskRead::Done { .. }) {
-                if matches!(hosted.mail, Mail::Reading) {
-                    hosted.mail = Mail::Idle;
+            if matches!(share_partition.disk_read, DiskRead::Done { .. }) {
+                if matches!(share_partition.mail, Mail::Reading) {
+                    share_partition.mail = Mail::Idle;
                 }
                 self.settle(cx, key);
             }
@@ -493,11 +511,11 @@ impl SharePartitions {
             return;
         }
         for key in self.all.keys().collect::<Vec<_>>() {
-            let Some(hosted) = self.all.get_mut(key) else { continue };
-            let Stage::Ready(machine) = &hosted.stage else { continue };
+            let Some(share_partition) = self.all.get_mut(key) else { continue };
+            let Stage::Ready(machine) = &share_partition.stage else { continue };
             let Some(at) = machine.expiry_ms() else { continue };
             if at <= now_ms {
-                hosted.run(cx, &mut self.tally, SharePartition::expire);
+                share_partition.run(cx, &mut self.tally, SharePartition::expire);
             }
             self.settle(cx, key);
         }
@@ -509,31 +527,31 @@ impl SharePartitions {
         self.holders.tick();
         let now_ms = cx.core.steady_ms();
         for key in self.all.keys().collect::<Vec<_>>() {
-            let Some(hosted) = self.all.get_mut(key) else { continue };
-            if let DiskRead::Done { is_used, .. } = &mut hosted.disk_read
+            let Some(share_partition) = self.all.get_mut(key) else { continue };
+            if let DiskRead::Done { is_used, .. } = &mut share_partition.disk_read
                 && !std::mem::take(is_used)
             {
-                hosted.disk_read = DiskRead::None;
+                share_partition.disk_read = DiskRead::None;
             }
-            let has_failed = matches!(hosted.stage, Stage::Failed(_));
-            let is_idle = hosted.visited_ms < now_ms - IDLE_MS
-                && hosted.is_at_rest()
-                && matches!(hosted.mail, Mail::Idle);
+            let has_failed = matches!(share_partition.stage, Stage::Failed(_));
+            let is_idle = share_partition.visited_ms < now_ms - IDLE_MS
+                && share_partition.is_at_rest()
+                && matches!(share_partition.mail, Mail::Idle);
             let may_retry =
-                matches!(hosted.stage, Stage::Broken { until_ms } if until_ms <= now_ms);
-            if may_retry || (hosted.queue.is_empty() && (has_failed || is_idle)) {
+                matches!(share_partition.stage, Stage::Broken { until_ms } if until_ms <= now_ms);
+            if may_retry || (share_partition.queue.is_empty() && (has_failed || is_idle)) {
                 self.remove(cx, key, NOT_LEADER);
             } else if has_failed {
-                hosted.load(cx);
+                share_partition.load(cx);
             } else {
-                hosted.write(cx);
+                share_partition.write(cx);
                 // Stuck letters cause no write, so only a load tells of a reset or a deletion.
-                let ticks = hosted.mail_trouble.as_ref().map_or(0, |(_, ticks)| *ticks);
-                if ticks % STUCK_TICKS == STUCK_TICKS - 1 && hosted.is_at_rest() {
-                    hosted.load(cx);
+                let ticks = share_partition.mail_trouble.as_ref().map_or(0, |(_, ticks)| *ticks);
+                if ticks % STUCK_TICKS == STUCK_TICKS - 1 && share_partition.is_at_rest() {
+                    share_partition.load(cx);
                 }
-                hosted.retry_mail();
-                log_stuck_letters(cx, hosted);
+                share_partition.retry_mail();
+                log_stuck_letters(cx, share_partition);
                 self.settle(cx, key);
             }
         }
@@ -565,14 +583,19 @@ impl SharePartitions {
 }
 
 /// Begins the search for the offset that `share.auto.offset.reset` chooses.
-fn seek(cx: &mut Context<'_>, offsets: &mut OffsetLookups, hosted: &mut Hosted, state_epoch: i32) {
-    let end = cx.logs.get(hosted.log_key).map_or(0, |it| it.partition.high_watermark());
-    hosted.stage = Stage::Seeking { state_epoch, end };
+fn seek(
+    cx: &mut Context<'_>,
+    offsets: &mut OffsetLookups,
+    share_partition: &mut LocalSharePartition,
+    state_epoch: i32,
+) {
+    let end = cx.logs.get(share_partition.log_key).map_or(0, |it| it.partition.high_watermark());
+    share_partition.stage = Stage::Seeking { state_epoch, end };
     let lookup = OffsetLookup {
         entry: 0,
-        topic_partition: hosted.of(),
-        leader_epoch: hosted.leader_epoch,
-        timestamp: match hosted.settings.auto_offset_reset {
+        topic_partition: share_partition.of(),
+        leader_epoch: share_partition.leader_epoch,
+        timestamp: match share_partition.settings.auto_offset_reset {
             OffsetReset::Earliest => EARLIEST,
             OffsetReset::Latest => LATEST,
             OffsetReset::ByDuration(ms) => cx.core.wall_ms().saturating_sub(ms).max(0),
@@ -581,15 +604,20 @@ fn seek(cx: &mut Context<'_>, offsets: &mut OffsetLookups, hosted: &mut Hosted, 
         is_for_any_replica: false,
         timeout: None,
     };
-    offsets.find_for_share(cx, hosted.key, lookup, hosted.log_key);
+    offsets.find_for_share(cx, share_partition.key, lookup, share_partition.log_key);
 }
 
-fn log_failure(cx: &mut Context<'_>, hosted: &Hosted, StateError { code, message }: &StateError) {
+fn log_failure(
+    cx: &mut Context<'_>,
+    share_partition: &LocalSharePartition,
+    StateError { code, message }: &StateError,
+) {
     if cx.log_limiter.allow() {
-        let topic = cx.world.topics.with_id(hosted.name.topic).map_or("", |it| &it.name.name);
-        let group: String = hosted.name.group.chars().take(200).collect();
-        let action = if let Stage::Ready(_) = hosted.stage { "write" } else { "read" };
-        let partition = hosted.name.partition;
+        let topic =
+            cx.world.topics.with_id(share_partition.name.topic).map_or("", |it| &it.name.name);
+        let group: String = share_partition.name.group.chars().take(200).collect();
+        let action = if let Stage::Ready(_) = share_partition.stage { "write" } else { "read" };
+        let partition = share_partition.name.partition;
         let why = message.as_deref().unwrap_or_default();
         let line = format!("cannot {action} a share partition's state");
         tracing::warn!(group, topic, partition, %code, why, "{line}");
@@ -597,12 +625,12 @@ fn log_failure(cx: &mut Context<'_>, hosted: &Hosted, StateError { code, message
 }
 
 /// Warns when dead letters have become stuck, and then once a minute.
-fn log_stuck_letters(cx: &mut Context<'_>, hosted: &Hosted) {
-    if let Some((why, ticks)) = &hosted.mail_trouble
+fn log_stuck_letters(cx: &mut Context<'_>, share_partition: &LocalSharePartition) {
+    if let Some((why, ticks)) = &share_partition.mail_trouble
         && ticks % 60 == STUCK_TICKS
         && cx.log_limiter.allow()
     {
-        let group: String = hosted.name.group.chars().take(200).collect();
+        let group: String = share_partition.name.group.chars().take(200).collect();
         tracing::warn!(group, why, "cannot write dead letters, so their records wait");
     }
 }

@@ -123,7 +123,7 @@ pub fn tick(cx: &mut Context<'_>) {
     let logs = &*cx.logs;
     cx.downloads.forget_damage_below(|topic_partition| match world.place(topic_partition) {
         Some(Place::Leader(log_key) | Place::Follower(log_key)) => {
-            logs.get(log_key).map_or(i64::MAX, |hosted| hosted.partition.earliest_offset())
+            logs.get(log_key).map_or(i64::MAX, |replica| replica.partition.earliest_offset())
         }
         _ => i64::MAX,
     });
@@ -135,9 +135,9 @@ fn wake(cx: &mut Context<'_>, topic_partition: TopicPartition) {
     else {
         return;
     };
-    let Some(hosted) = cx.logs.get_mut(log_key) else { return };
+    let Some(replica) = cx.logs.get_mut(log_key) else { return };
     let mut advanced = Advanced::default();
-    hosted.partition.wake_bucket_readers(&mut advanced);
+    replica.partition.wake_bucket_readers(&mut advanced);
     cx.emit(Event::Advanced(log_key, advanced));
     cx.logs.touch(log_key);
 }

@@ -48,11 +48,11 @@ fn with_source<T>(
     log_key: LogKey,
     read: impl FnOnce(&mut Cache<Slice>, &Source<'_>) -> Result<T, Miss>,
 ) -> Result<T, Blocked> {
-    let hosted =
+    let replica =
         cx.logs.get_mut(log_key).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
-    let topic_partition = hosted.topic_partition;
-    let local_start = hosted.partition.log.local_start_offset();
-    let tier = hosted.partition.tier.as_deref_mut().ok_or(Blocked::Unavailable)?;
+    let topic_partition = replica.topic_partition;
+    let local_start = replica.partition.log.local_start_offset();
+    let tier = replica.partition.tier.as_deref_mut().ok_or(Blocked::Unavailable)?;
     let keys = tier.keys();
     let now_ms = cx.core.steady_ms();
     let source = tier.manifest().map(|manifest| Source {
@@ -86,7 +86,7 @@ pub fn read(
     bytes_max: usize,
     min_one: bool,
 ) -> Result<Read, Blocked> {
-    let partition = cx.logs.get(log_key).map(|hosted| &hosted.partition);
+    let partition = cx.logs.get(log_key).map(|replica| &replica.partition);
     let Some(partition) = partition.filter(|it| it.is_only_in_bucket(offsets.start)) else {
         return Ok(Read::Local(offsets.start));
     };
@@ -118,9 +118,9 @@ pub fn search(
     target: i64,
     from: i64,
 ) -> Result<TimestampSearchStep, Blocked> {
-    let hosted = cx.logs.get(log_key).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
-    let partition = &hosted.partition;
-    let log = &hosted.partition.log;
+    let replica = cx.logs.get(log_key).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
+    let partition = &replica.partition;
+    let log = &replica.partition.log;
     let from = from.max(partition.earliest_offset());
     let is_remote = partition.is_only_in_bucket(from);
     let target = match target {
@@ -160,7 +160,7 @@ fn upload_offset(
     log_key: LogKey,
     wants_last: bool,
 ) -> Result<Option<i64>, Blocked> {
-    let partition = cx.logs.get(log_key).map(|hosted| &hosted.partition);
+    let partition = cx.logs.get(log_key).map(|replica| &replica.partition);
     let Some((partition, tier)) = partition.and_then(|it| Some((it, it.tier.as_deref()?))) else {
         return Ok(None);
     };

@@ -72,8 +72,8 @@ pub struct TieredReplicas {
 
 /// The replicas whose work with the bucket keeps failing, each with the cause and its directory.
 pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Problem, &'a Path)> {
-    cx.logs.reviewed_in(LogSet::Tiered).filter_map(|hosted| {
-        let partition = &hosted.partition;
+    cx.logs.reviewed_in(LogSet::Tiered).filter_map(|replica| {
+        let partition = &replica.partition;
         let (problem, since_ms) = partition.tier.as_ref()?.problem()?;
         let has_lasted = cx.core.steady_ms().saturating_sub(since_ms) >= STALLED_AFTER_MS;
         has_lasted.then(|| (problem, partition.log.dir()))
@@ -83,14 +83,14 @@ pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Probl
 /// The keys that readers have found missing or damaged, and the prefixes that the leaders'
 /// listings have lacked.
 pub fn damaged_objects(cx: &Context<'_>) -> Vec<String> {
-    let hosted = cx.logs.reviewed_in(LogSet::Tiered);
-    let tiers = hosted.filter_map(|hosted| hosted.partition.tier.as_ref());
+    let replica = cx.logs.reviewed_in(LogSet::Tiered);
+    let tiers = replica.filter_map(|replica| replica.partition.tier.as_ref());
     let missing = tiers.flat_map(|tier| tier.missing()).cloned();
     cx.downloads.damaged().map(String::from).chain(missing).collect()
 }
 
 fn tier_in<'a>(cx: &'a mut Context<'_>, log_key: LogKey) -> Option<&'a mut Tier> {
-    cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted)?.partition.tier.as_deref_mut()
+    cx.logs.get_mut(log_key).filter(|replica| !replica.deleted)?.partition.tier.as_deref_mut()
 }
 
 /// Returns `None` until the broker knows that the bucket belongs to its cluster.
@@ -370,9 +370,9 @@ impl TieredReplicas {
 fn finish_reconciliation(cx: &mut Context<'_>, log_key: LogKey) {
     cx.make_room_for_records(0);
     let now_ms = cx.core.wall_ms();
-    let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-    if hosted.partition.finish_reconciliation(now_ms, &mut PoolMemory(cx.core.pool())).is_ok() {
-        let topic_partition = hosted.topic_partition;
+    let Some(replica) = cx.logs.get_mut(log_key) else { return };
+    if replica.partition.finish_reconciliation(now_ms, &mut PoolMemory(cx.core.pool())).is_ok() {
+        let topic_partition = replica.topic_partition;
         cx.emit(Event::Reconciled(topic_partition));
     }
     cx.logs.touch(log_key);

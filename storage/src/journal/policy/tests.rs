@@ -23,7 +23,7 @@ const TOLERABLE: Conditions = Conditions {
     dir_memory: HALF_HELD,
 };
 
-struct Hosted {
+struct LocalReplica {
     topic_partition: TopicPartition,
     log: Log<SimMemory>,
     usage: Usage,
@@ -31,7 +31,7 @@ struct Hosted {
     is_woken: bool,
 }
 
-impl LogTable for Vec<Hosted> {
+impl LogTable for Vec<LocalReplica> {
     type Key = usize;
     type Dir = ();
     type Memory = SimMemory;
@@ -41,7 +41,7 @@ impl LogTable for Vec<Hosted> {
     }
 
     fn log_mut(&mut self, key: usize, _: Kind) -> Option<LogMut<'_, SimMemory>> {
-        self.get_mut(key).map(|Hosted { topic_partition, log, usage, .. }| LogMut {
+        self.get_mut(key).map(|LocalReplica { topic_partition, log, usage, .. }| LogMut {
             topic_partition,
             log,
             usage,
@@ -66,8 +66,8 @@ impl LogTable for Vec<Hosted> {
 }
 
 struct Bench {
-    policy: Policy<Vec<Hosted>>,
-    logs: Vec<Hosted>,
+    policy: Policy<Vec<LocalReplica>>,
+    logs: Vec<LocalReplica>,
     fences: Fences,
     memory: SimMemory,
     conditions: Conditions,
@@ -106,7 +106,7 @@ impl Bench {
         let hint = RecoveryHint::default();
         let (log, _) = Log::open(&mut disk, "t-0", config, hint, topic_partition.topic).unwrap();
         disk.attach(log.dir());
-        self.logs.push(Hosted {
+        self.logs.push(LocalReplica {
             topic_partition,
             log,
             usage: Usage::default(),
@@ -129,7 +129,7 @@ impl Bench {
     }
 
     fn route(&mut self, key: usize) -> Route {
-        let Hosted { log, usage, .. } = &mut self.logs[key];
+        let LocalReplica { log, usage, .. } = &mut self.logs[key];
         let route = self.policy.route(key, log, usage, true);
         log.write_behind(route == Route::Journal);
         route
@@ -142,7 +142,7 @@ impl Bench {
 
     /// Runs the disk operations that a log asks for.
     fn store(&mut self, key: usize) {
-        let Hosted { log, disk, .. } = &mut self.logs[key];
+        let LocalReplica { log, disk, .. } = &mut self.logs[key];
         loop {
             let mut ops = Vec::new();
             log.take_ops(&mut ops);
@@ -318,7 +318,7 @@ fn a_stop_closes_the_journal_and_leaves_its_records_to_the_closing_of_the_logs()
 fn leaving_and_failed_logs_bypass_the_journal() {
     let mut bench = Bench::new(Kind::Cached, 1);
     bench.journal(0, 200);
-    let Hosted { log, usage, .. } = &mut bench.logs[0];
+    let LocalReplica { log, usage, .. } = &mut bench.logs[0];
     assert_eq!(bench.policy.route(0, log, usage, false), Route::Segment(Bypass::NotAwaited));
     bench.fail_log(0);
     assert_eq!(bench.route(0), Route::Segment(Bypass::LogFailed));

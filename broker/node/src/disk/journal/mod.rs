@@ -80,13 +80,13 @@ impl Journals {
 
     /// Tells a log whether its new records go into a journal, or straight into their segment.
     pub fn offer(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
-        let Some(hosted) = cx.logs.get_mut(log_key) else { return };
-        let is_awaited = !hosted.is_leaving() && !hosted.is_far_behind();
-        let log = &mut hosted.partition.log;
+        let Some(replica) = cx.logs.get_mut(log_key) else { return };
+        let is_awaited = !replica.is_leaving() && !replica.is_far_behind();
+        let log = &mut replica.partition.log;
         let kind = log.journal_kind() as usize;
-        let route = match &mut self.0[hosted.dir][kind] {
+        let route = match &mut self.0[replica.dir][kind] {
             Some(journal) => {
-                journal.policy.route(log_key, log, &mut hosted.journals[kind], is_awaited)
+                journal.policy.route(log_key, log, &mut replica.journals[kind], is_awaited)
             }
             None => Route::Segment(Bypass::NoJournal),
         };

@@ -87,11 +87,11 @@ impl Journal {
                 self.end_frame(cx);
                 continue;
             }
-            let hosted = cx.logs.get(log_key).expect("no log leaves while a group is built");
-            let slice = hosted.partition.log.slice_at(file, left.start);
+            let replica = cx.logs.get(log_key).expect("no log leaves while a group is built");
+            let slice = replica.partition.log.slice_at(file, left.start);
             let bytes = &slice[..slice.len().min(room).min((left.end - left.start) as usize)];
-            let topic = hosted.topic_partition.topic;
-            let partition = hosted.topic_partition.index;
+            let topic = replica.topic_partition.topic;
+            let partition = replica.topic_partition.index;
             let position = left.start as u32;
             self.frame.push(&Entry { topic, partition, base_offset, end_offset, position, bytes });
             left.start += bytes.len() as u64;

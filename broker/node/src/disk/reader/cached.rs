@@ -75,8 +75,8 @@ impl DiskReader {
         if !is_idle || !may_read_ahead(cx) || cx.world.stopping {
             return;
         }
-        let Some(hosted) = cx.logs.get(read.log_key) else { return };
-        let plan = hosted.partition.log.read(next, upto, bytes_max, true).map(within_a_read);
+        let Some(replica) = cx.logs.get(read.log_key) else { return };
+        let plan = replica.partition.log.read(next, upto, bytes_max, true).map(within_a_read);
         // The first read of another segment opens it.
         let Ok(ReadPlan::Disk(plan)) = plan else { return };
         let Some(file) = read_handle(cx, read.log_key, plan.file) else { return };
@@ -148,9 +148,14 @@ fn serve_from_cache(cx: &mut Context<'_>, read: &ColdRead) -> Option<i64> {
     // A fetch that wants more than one buffer asks again.
     let bytes_max = bytes_max.min(READ_BYTES_MAX);
     let mut hit = cx.disk.read_cache.read(start, upto, bytes_max, cx.core.pool().clock())?;
-    if let Some(hosted) = cx.logs.get(read.log_key).filter(|_| hit.next == hit.ahead) {
+    if let Some(replica) = cx.logs.get(read.log_key).filter(|_| hit.next == hit.ahead) {
         let left = bytes_max.saturating_sub(hit.slices.iter().map(|slice| slice.len()).sum());
-        hit.slices.extend(hosted.partition.log.read_rest(start.segment.file, hit.next, upto, left));
+        hit.slices.extend(replica.partition.log.read_rest(
+            start.segment.file,
+            hit.next,
+            upto,
+            left,
+        ));
     }
     end_read(cx, read.purpose, Ok(hit.slices));
     Some(hit.ahead)

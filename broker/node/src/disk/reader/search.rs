@@ -19,10 +19,10 @@ impl DiskReader {
     pub fn search(&mut self, cx: &mut Context<'_>, mut read: ColdRead) {
         let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
 
-        let Some(hosted) = cx.logs.get(read.log_key) else {
+        let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
-        let found = match hosted.partition.log.offset_for_timestamp(target, from, upto) {
+        let found = match replica.partition.log.offset_for_timestamp(target, from, upto) {
             TimePlan::Found(answer) => Some((answer.offset, answer.timestamp, answer.leader_epoch)),
             TimePlan::NotFound => None,
             TimePlan::Open(batch) => return self.search_batch(cx, read, batch),
@@ -48,10 +48,10 @@ impl DiskReader {
         raw: &[u8],
     ) {
         let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
-        let Some(hosted) = cx.logs.get(read.log_key) else {
+        let Some(replica) = cx.logs.get(read.log_key) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
-        let log = &hosted.partition.log;
+        let log = &replica.partition.log;
         match log.finish_offset_for_timestamp(plan, target, from, upto, raw) {
             Ok(TimeStep::Found(answer)) => {
                 let found = Some((answer.offset, answer.timestamp, answer.leader_epoch));

@@ -141,14 +141,14 @@ impl Moves {
     fn settle(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
         let Some(it) = self.running.get_mut(&topic_partition) else { return };
         let Stage::Settling(until) = it.stage else { return };
-        let hosted = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
-        let is_busy = hosted.partition.has_waiters() || hosted.partition.is_verifying();
+        let replica = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
+        let is_busy = replica.partition.has_waiters() || replica.partition.is_verifying();
         if is_busy && cx.core.now() < until {
             self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
             return;
         }
         it.stage = Stage::Draining;
-        hosted.move_step = Some(MoveStep::Switching);
+        replica.move_step = Some(MoveStep::Switching);
         cx.logs.touch(it.log_key);
     }
 
@@ -228,9 +228,9 @@ impl Moves {
             self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
             return false;
         }
-        let hosted = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
-        let segments = hosted.partition.log.stored_segments();
-        let missing = hosted.partition.log.size_bytes().saturating_sub(it.copy.bytes(&segments));
+        let replica = cx.logs.get_mut(it.log_key).expect("it was just reconciled");
+        let segments = replica.partition.log.stored_segments();
+        let missing = replica.partition.log.size_bytes().saturating_sub(it.copy.bytes(&segments));
         if missing >= dirs.open[it.route.target].space.available() {
             let route = it.route.clone();
             self.cancel(cx, &route, &"the target has too little free space");
@@ -249,7 +249,7 @@ impl Moves {
         }
         if is_last {
             it.stage = Stage::Settling(cx.core.now() + SETTLING_MAX);
-            hosted.move_step = Some(MoveStep::Settling);
+            replica.move_step = Some(MoveStep::Settling);
             return true;
         }
         it.stage = Stage::Copying;
@@ -271,7 +271,9 @@ impl Moves {
         it.stage = Stage::Idle;
         it.visit = None;
         // Without its log, the next poll gives the move up.
-        let Some(log) = cx.logs.get(it.log_key).map(|hosted| &hosted.partition.log) else { return };
+        let Some(log) = cx.logs.get(it.log_key).map(|replica| &replica.partition.log) else {
+            return;
+        };
         let segments = log.stored_segments();
         match result {
             Ok(copy) => it.copy = copy,
@@ -306,8 +308,8 @@ impl Moves {
             return;
         };
         cx.shared.dirs.homes().set_future(topic_partition, None);
-        if let Some(hosted) = cx.logs.get_mut(log_key) {
-            hosted.move_step = None;
+        if let Some(replica) = cx.logs.get_mut(log_key) {
+            replica.move_step = None;
             cx.logs.touch(log_key);
         }
         // A job that is running does that when it has ended.
@@ -402,13 +404,13 @@ impl Lifecycle {
     /// Takes a drained log out of service, and saves its offsets in the directory that gets it.
     pub(super) fn begin_switch(&mut self, cx: &mut Context<'_>, log_key: LogKey) {
         cx.emit(Event::Resigned(log_key));
-        let Some(mut hosted) = take_out(cx, log_key, ErrorCode::NotLeaderOrFollower) else {
+        let Some(mut replica) = take_out(cx, log_key, ErrorCode::NotLeaderOrFollower) else {
             return;
         };
-        let (topic_partition, end) = hosted.report_offsets();
+        let (topic_partition, end) = replica.report_offsets();
         let it = self.moves.running.get_mut(&topic_partition).expect("only a move drains a log");
         it.stage = Stage::Saving(None);
-        self.closed[hosted.dir].switch(topic_partition, hosted.partition);
+        self.closed[replica.dir].switch(topic_partition, replica.partition);
         cx.post(ShardId::FIRST, Message::RecoveryPoints(vec![(topic_partition, end)]));
         cx.post(
             ShardId::FIRST,

@@ -17,7 +17,7 @@ use ringlog_wire::ErrorCode;
 
 use super::Lifecycle;
 use crate::context::Context;
-use crate::context::logs::Hosted;
+use crate::context::logs::LocalReplica;
 use crate::message::Completion;
 
 /// Whether the partition's topic has tiered storage that this broker cannot use.
@@ -65,8 +65,8 @@ impl Lifecycle {
                 let Some(dir) = cx.shared.dirs.dir_of(topic_partition) else { continue };
                 match place {
                     Place::Leader(log_key) | Place::Follower(log_key) if is_withheld => {
-                        let Some(hosted) = cx.logs.get_mut(log_key) else { continue };
-                        let hint = hosted.report_offsets().1.lower_to(i64::MAX);
+                        let Some(replica) = cx.logs.get_mut(log_key) else { continue };
+                        let hint = replica.report_offsets().1.lower_to(i64::MAX);
                         let code = ErrorCode::NotLeaderOrFollower;
                         self.drop_log(cx, dir, topic_partition, &topic.name, place, code);
                         self.withhold(cx, dir, topic_partition, hint);
@@ -85,10 +85,10 @@ impl Lifecycle {
     }
 
     /// Closes the log of a withheld replica as a clean stop does. Nothing of it is in flight.
-    pub(super) fn close_withheld(cx: &mut Context<'_>, hosted: Hosted) {
-        let dir = hosted.dir;
-        let topic_partition = hosted.topic_partition;
-        let log = hosted.partition.log;
+    pub(super) fn close_withheld(cx: &mut Context<'_>, replica: LocalReplica) {
+        let dir = replica.dir;
+        let topic_partition = replica.topic_partition;
+        let log = replica.partition.log;
         let mut disk = cx.shared.dirs.open[dir].blocking();
         cx.spawn(dir, Queue::Ordered, move || {
             Completion::LogClosed(dir, topic_partition, log.close(&mut disk))

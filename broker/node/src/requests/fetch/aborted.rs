@@ -67,8 +67,8 @@ impl Fetches {
         log_key: LogKey,
         search: &mut AbortedSearch,
     ) -> Result<Option<AbortedPlan>, ErrorCode> {
-        let hosted = cx.logs.get(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        hosted.partition.log.find_aborted(search).map_err(read_error)
+        let replica = cx.logs.get(log_key).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        replica.partition.log.find_aborted(search).map_err(read_error)
     }
 
     /// Finds the aborted transactions for records that were read from files.
@@ -103,21 +103,21 @@ impl Fetches {
         bytes: io::Result<Vec<u8>>,
     ) {
         let FetchEntry { request, pass, at } = entry_ref;
-        if cx.logs.get(log_key).is_some_and(|hosted| hosted.partition.log.is_outdated(&search)) {
+        if cx.logs.get(log_key).is_some_and(|replica| replica.partition.log.is_outdated(&search)) {
             // The search is outdated, so drop the records and let the fetch read them again.
             return self.fetch_read_done(cx, entry_ref, Ok(Vec::new()));
         }
         let taken = match (cx.logs.get_mut(log_key), bytes) {
             (None, _) => Err(ErrorCode::NotLeaderOrFollower),
-            (Some(hosted), _) if hosted.partition.log.is_failed() => {
+            (Some(replica), _) if replica.partition.log.is_failed() => {
                 Err(ErrorCode::KafkaStorageError)
             }
             // The segment was deleted after the search was planned, and so were the records.
-            (Some(hosted), _) if hosted.partition.log.is_retired(plan.file) => {
+            (Some(replica), _) if replica.partition.log.is_retired(plan.file) => {
                 Err(ErrorCode::OffsetOutOfRange)
             }
-            (Some(hosted), Ok(bytes)) => {
-                let log = &mut hosted.partition.log;
+            (Some(replica), Ok(bytes)) => {
+                let log = &mut replica.partition.log;
                 log.load_aborted(&mut search, &plan, &bytes).map_err(read_error)
             }
             (Some(_), Err(_)) => Err(ErrorCode::KafkaStorageError),

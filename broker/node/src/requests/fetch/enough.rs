@@ -12,7 +12,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::end_offset;
 
 use super::state::{MissedLogs, PassSummary};
-use super::{Fetches, Origin, PendingFetch, Reader};
+use super::{FetchSessionMode, Fetches, Origin, PendingFetch};
 use crate::context::Context;
 use crate::requests::opening;
 
@@ -21,8 +21,7 @@ impl Fetches {
     pub(super) fn summarize(&mut self, cx: &Context<'_>, key: FetchKey) -> PassSummary {
         let missed_logs = self.pending[key].find_missed_logs(cx);
         let pending = &self.pending[key];
-        let has_session =
-            matches!(pending.reader, Reader::Session(it) if self.sessions.get(it).is_some());
+        let has_session = matches!(pending.session_mode, FetchSessionMode::Session(it) if self.sessions.get(it).is_some());
         let is_enough = (pending.fetches.is_empty() && !has_session) || pending.is_enough();
         let awaits_bucket = self.awaits_bucket(pending);
         let mut entries = pending.fetches.iter().zip(&pending.results);

@@ -4,7 +4,7 @@
 //! the client gets FETCH_SESSION_ID_NOT_FOUND and begins a new session, as after an eviction.
 
 use ringlog_api::ReplyTo;
-use ringlog_api::fetch::{Claimant, Grant};
+use ringlog_api::fetch::{FetchPrincipal, Grant};
 use ringlog_ids::ShardId;
 use ringlog_partition::fetch_session::{EPOCH_FIRST, EPOCH_LAST, FetchSession};
 use ringlog_partition::slab::HandoverKey;
@@ -23,7 +23,7 @@ const PARKED_BYTES_MAX: usize = 64 << 10;
 /// The sender of a fetch, with its rights and its quota.
 pub(super) struct Client {
     pub to: ReplyTo,
-    pub claimant: Option<Box<Claimant>>,
+    pub principal: Option<Box<FetchPrincipal>>,
     pub grant: Grant,
 }
 
@@ -50,7 +50,7 @@ impl Fetches {
         let request = waits.then(|| self.parked.next_key());
         let id = view.session_id();
         for shard in ShardId::all(shards).filter(|shard| *shard != here) {
-            let subject = client.claimant.as_ref().map(|it| it.subject.clone());
+            let subject = client.principal.as_ref().map(|it| it.subject.clone());
             cx.post(shard, Message::Handover(Box::new(Handover::Ask { request, id, subject })));
         }
         if !waits {

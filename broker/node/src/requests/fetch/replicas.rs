@@ -17,11 +17,11 @@ pub(super) fn admit(
     ask: &PartitionFetch,
     requester: Requester,
 ) -> Result<Fetched, ErrorCode> {
-    let hosted = cx.logs.get_mut(log_key).filter(|hosted| !hosted.deleted);
-    let hosted = hosted.ok_or(ErrorCode::NotLeaderOrFollower)?;
-    let partition = &mut hosted.partition;
+    let replica = cx.logs.get_mut(log_key).filter(|replica| !replica.deleted);
+    let replica = replica.ok_or(ErrorCode::NotLeaderOrFollower)?;
+    let partition = &mut replica.partition;
     let mut result = Fetched {
-        partition_epoch: hosted.partition_epoch,
+        partition_epoch: replica.partition_epoch,
         high_watermark: partition.high_watermark(),
         last_stable: partition.last_stable_offset(),
         log_start: partition.log.log_start_offset(),

@@ -18,7 +18,7 @@ use ringlog_partition::topics::Place;
 use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Fetches, PendingFetch, Reader, group};
+use super::{FetchSessionMode, Fetches, PendingFetch, group};
 use crate::context::Context;
 use crate::memory::account::Use;
 
@@ -52,12 +52,12 @@ impl Fetches {
     ///
     /// # Errors
     /// The top-level error code for the response.
-    pub(super) fn reader_of(
+    pub(super) fn session_mode_of(
         &mut self,
         cx: &mut Context<'_>,
         view: &RequestView<'_>,
         subject: Option<&Subject>,
-    ) -> Result<Reader, ErrorCode> {
+    ) -> Result<FetchSessionMode, ErrorCode> {
         // A name that no topic can have is not cached in a session.
         let is_odd = view.topics().any(|topic| topic.name.len() > TOPIC_NAME_BYTES_MAX);
         Ok(match view.session_epoch() {
@@ -67,13 +67,13 @@ impl Fetches {
                     self.sessions.close(view.session_id());
                 }
                 match epoch {
-                    EPOCH_FIRST if !is_odd => Reader::New { by_id: view.version() >= 13 },
-                    _ => Reader::Sessionless,
+                    EPOCH_FIRST if !is_odd => FetchSessionMode::New { by_id: view.version() >= 13 },
+                    _ => FetchSessionMode::Sessionless,
                 }
             }
-            _ => {
-                self.update_session(cx, view, subject)?.map_or(Reader::Sessionless, Reader::Session)
-            }
+            _ => self
+                .update_session(cx, view, subject)?
+                .map_or(FetchSessionMode::Sessionless, FetchSessionMode::Session),
         })
     }
 
@@ -205,9 +205,9 @@ impl Fetches {
     ) {
         let watcher = SessionWatcher { shard: cx.world.shard, session, place: fetch.place };
         if let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = place
-            && let Some(hosted) = cx.logs.get_mut(log_key)
+            && let Some(replica) = cx.logs.get_mut(log_key)
         {
-            hosted.partition.watch_session(watcher);
+            replica.partition.watch_session(watcher);
         }
     }
 
@@ -289,7 +289,7 @@ impl Fetches {
         };
         // A follower's session may evict others, so a client must not get one just by asking.
         let is_follower = pending.isolation == Isolation::Replica
-            && pending.claimant.as_ref().is_none_or(|it| it.may_read(cx.world, ""));
+            && pending.principal.as_ref().is_none_or(|it| it.may_read(cx.world, ""));
         let owner = Owner { by_id, is_follower };
         self.count_sessions(cx);
         let created =
@@ -297,7 +297,7 @@ impl Fetches {
         let Some(session) = created.and_then(|key| self.sessions.get_mut(key)) else {
             return 0;
         };
-        session.subject = pending.claimant.as_ref().map(|it| it.subject.clone());
+        session.subject = pending.principal.as_ref().map(|it| it.subject.clone());
         for ((named, index), fetched) in places.iter().zip(results) {
             if let Some(place) = session.place_of(named, *index) {
                 session.mark_sent(place, &seen(fetched));
@@ -308,7 +308,8 @@ impl Fetches {
 
     /// Detaches a fetch that will not be answered from its session.
     pub(super) fn leave_session(&mut self, fetch: FetchKey) {
-        if let Some(Reader::Session(key)) = self.pending.get(fetch).map(|pending| pending.reader)
+        if let Some(FetchSessionMode::Session(key)) =
+            self.pending.get(fetch).map(|pending| pending.session_mode)
             && let Some(session) = self.sessions.get_mut(key)
             && session.waiting == Some(fetch)
         {

@@ -126,10 +126,10 @@ impl Produces {
         for batch in params.unverified.drain(..) {
             self.queues.backlog.add(batch.topic_partition.topic, batch.memory.bytes());
             self.queues.unverified_bytes += batch.memory.bytes();
-            let hosted = cx.logs.get(batch.log_key);
+            let replica = cx.logs.get(batch.log_key);
             let (producer_id, epoch) = batch.producer;
             let known =
-                hosted.and_then(|it| it.partition.verifying(producer_id, epoch, batch.guard));
+                replica.and_then(|it| it.partition.verifying(producer_id, epoch, batch.guard));
             if let Some(earlier) = known.filter(|other| *other != key)
                 && let Some(pending) = self.verifications.get_mut(earlier)
                 && pending.transactional_id == transactional_id
@@ -137,8 +137,8 @@ impl Produces {
                 pending.waiting.push((batch, owner));
                 continue;
             }
-            if let Some(hosted) = cx.logs.get_mut(batch.log_key) {
-                hosted.partition.set_verifying(producer_id, epoch, batch.guard, Some(key));
+            if let Some(replica) = cx.logs.get_mut(batch.log_key) {
+                replica.partition.set_verifying(producer_id, epoch, batch.guard, Some(key));
             }
             asked.insert(batch.topic_partition);
             producer = Some(batch.producer);
@@ -188,8 +188,8 @@ impl Produces {
             if code.is_none() && cx.must_settle_first(batch.log_key, producer_id, epoch) {
                 code = ErrorCode::ConcurrentTransactions;
             }
-            if let Some(hosted) = cx.logs.get_mut(batch.log_key) {
-                hosted.partition.set_verifying(producer_id, epoch, batch.guard, None);
+            if let Some(replica) = cx.logs.get_mut(batch.log_key) {
+                replica.partition.set_verifying(producer_id, epoch, batch.guard, None);
             }
             let stage = Stage::Verified(batch.log_key, batch.guard);
             let incoming = IncomingBatch { to: batch.topic_partition, waiter: batch.waiter, stage };

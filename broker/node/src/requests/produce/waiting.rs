@@ -133,7 +133,7 @@ impl Queues {
             return;
         }
         let Some(&topic_partition) = self.unchecked.front() else { return };
-        let hosted = match cx.world.place(topic_partition) {
+        let replica = match cx.world.place(topic_partition) {
             // A converted batch may be far larger, so none is made while its log cannot take it.
             Some(Place::Leader(log_key))
                 if transient_wait(cx, log_key, Stage::Received, 0).is_none() =>
@@ -142,7 +142,7 @@ impl Queues {
             }
             _ => None,
         };
-        let Some(rules) = hosted.map(|it| it.partition.rules) else {
+        let Some(rules) = replica.map(|it| it.partition.rules) else {
             self.unchecked.pop_front();
             self.blocked.push_back(topic_partition);
             return;

@@ -134,7 +134,7 @@ pub enum Mail {
 }
 
 /// One share partition.
-pub struct Hosted {
+pub struct LocalSharePartition {
     /// The key under which the shard keeps it.
     pub key: SharePartitionKey,
     pub name: ShareKey,
@@ -148,7 +148,8 @@ pub struct Hosted {
     pub queue: VecDeque<EntryId>,
     /// Whether the first fetch was woken, and has not visited since.
     pub is_woken: bool,
-    /// Whether some fetch in the queue waits only while [`Hosted::may_have_backlog`] holds.
+    /// Whether some fetch in the queue waits only while [`LocalSharePartition::may_have_backlog`]
+    /// holds.
     pub is_backlog_awaited: bool,
     /// The acknowledgements that wait for the write with this number, in ascending order.
     pub unconfirmed: VecDeque<(u64, EntryId)>,
@@ -167,7 +168,7 @@ pub struct Hosted {
     pub memory: Holding,
 }
 
-impl Hosted {
+impl LocalSharePartition {
     /// The partition.
     pub fn of(&self) -> TopicPartition {
         TopicPartition { topic: self.name.topic, index: self.name.partition }
@@ -289,8 +290,8 @@ impl Hosted {
         self.call(cx, SharePartition::next_offset)?.filter(|next| *next < end && !must_wait)
     }
 
-    /// Whether the group has unfinished records that [may come back](Hosted::may_come_back). It
-    /// can neither deliver nor skip them.
+    /// Whether the group has unfinished records that [may come
+    /// back](LocalSharePartition::may_come_back). It can neither deliver nor skip them.
     fn awaits_deletion(&self, cx: &mut Context<'_>) -> bool {
         matches!(&self.stage, Stage::Ready(it) if self.may_come_back(cx, it.in_flight().start))
     }
