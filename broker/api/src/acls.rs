@@ -15,15 +15,15 @@ use ringlog_wire::api::describe_acls::{
 };
 use ringlog_wire::message::Message;
 
-use super::{Outcome, Request, World, forward};
+use super::{MetadataCache, Outcome, Request, forward};
 use crate::controller::{Answer, Call, Handled};
 use crate::guard::Policy;
 
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
 /// Answers a DescribeAcls request.
-pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
-    request.answer(|body| list(world.policy(), body))
+pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+    request.answer(|body| list(metadata.policy(), body))
 }
 
 /// Like [`describe`], on the controller listener.
@@ -68,8 +68,8 @@ fn list(policy: Policy<'_>, request: DescribeAclsRequest) -> DescribeAclsRespons
 }
 
 /// Forwards a CreateAcls or DeleteAcls request, if this broker has an authorizer.
-pub fn change(world: &World, request: &Request<'_>) -> Outcome {
-    match world.config.authorizer {
+pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+    match metadata.config.authorizer {
         Some(_) => forward::handle(request),
         None => forward::refusal(request, ErrorCode::SecurityDisabled, NO_AUTHORIZER)
             .map_or_else(Outcome::from, Outcome::Reply),

@@ -17,7 +17,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddOffsetsToTxnReque
     let allowed = view.guard.check(Write, Resource::transactional_id(&id));
     let offsets_partition =
         match allowed.and_then(|()| view.open(Read, Resource::group(&body.group_id))) {
-            Ok(world) => world.offsets_partition_of(&body.group_id),
+            Ok(metadata) => metadata.offsets_partition_of(&body.group_id),
             Err(code) => return Outcome::Reply(request.reply_to().answer(&refused(code))),
         };
     let subrequest = txn::AddOffsets { version, request: body, offsets_partition };

@@ -81,13 +81,13 @@ fn refusals(view: &View<'_>, transaction: &AddPartitionsToTxnTransaction) -> Ref
         return refused;
     }
     for topic in &transaction.topics {
-        let world = if view.guard.is_on() && is_internal(&topic.name) {
+        let metadata = if view.guard.is_on() && is_internal(&topic.name) {
             Err(ErrorCode::TopicAuthorizationFailed)
         } else {
             view.open(Write, Resource::topic(&topic.name))
         };
         let error =
-            |index| Some((index, world.and_then(|it| it.placed(&topic.name, index)).err()?));
+            |index| Some((index, metadata.and_then(|it| it.placed(&topic.name, index)).err()?));
         let mut errors = topic.partitions.iter().copied().filter_map(error).peekable();
         if errors.peek().is_some() {
             refused.entry(topic.name.clone()).or_default().extend(errors);

@@ -21,7 +21,7 @@ use ringlog_wire::api::incremental_alter_configs::{
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
-use super::{BadRequest, Outcome, Request, World, broker_loggers, certificates, forward};
+use super::{BadRequest, MetadataCache, Outcome, Request, broker_loggers, certificates, forward};
 use crate::config_results::{Resource, reply};
 use crate::outcome::Check;
 
@@ -35,26 +35,26 @@ struct Checked {
 }
 
 /// Checks that this broker is asked to cordon only its own log directories (KIP-1066).
-fn check_cordons(world: &World, change: &ResourceChange) -> Result<(), MetadataError> {
+fn check_cordons(metadata: &MetadataCache, change: &ResourceChange) -> Result<(), MetadataError> {
     let is_own =
-        change.kind == RESOURCE_BROKER && change.name == Ok(world.config.node_id.to_string());
+        change.kind == RESOURCE_BROKER && change.name == Ok(metadata.config.node_id.to_string());
     let added =
         change.changes.iter().filter(|(name, op, _)| name == CORDONED && *op != Op::Subtract);
     let mut values = added.filter(|_| is_own).filter_map(|(.., value)| value.as_deref());
-    let checked = values.try_for_each(|value| check_cordoned(value, &world.config.log_dirs));
+    let checked = values.try_for_each(|value| check_cordoned(value, &metadata.config.log_dirs));
     checked.map_err(|why| MetadataError::new(ErrorCode::InvalidRequest, why))
 }
 
 impl Checked {
     fn new(
-        world: &World,
+        metadata: &MetadataCache,
         named: impl Iterator<Item = Resource>,
         changes: &[ResourceChange],
     ) -> Checked {
         let check = |(change, once): (&ResourceChange, Result<(), MetadataError>)| {
             once.and_then(|()| check_before_forwarding(change))?;
-            check_cordons(world, change)?;
-            check_cordon_support(&world.image, change)?;
+            check_cordons(metadata, change)?;
+            check_cordon_support(&metadata.image, change)?;
             Ok(change.name.clone().expect("a resource with an invalid name is refused"))
         };
         Checked {
@@ -76,12 +76,12 @@ impl Checked {
     /// The check of the TLS settings among the accepted `changes`, if there are any.
     fn tls_check(
         &self,
-        world: &World,
+        metadata: &MetadataCache,
         changes: &[ResourceChange],
         replaces: bool,
     ) -> Option<Check> {
         let accepted = changes.iter().zip(&self.resources).filter(|(_, it)| it.1.is_ok());
-        certificates::check(world, accepted.map(|(change, _)| change), replaces)
+        certificates::check(metadata, accepted.map(|(change, _)| change), replaces)
     }
 
     /// Forwards `body` unless all resources are refused or `check` fails, and merges the results.
@@ -126,20 +126,20 @@ fn result_of(code: ErrorCode, message: Option<String>) -> Result<(), MetadataErr
 }
 
 /// Answers an AlterConfigs request.
-pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
+pub fn replace(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     let mut body: AlterConfigsRequest = match read(request) {
         Ok(body) => body,
         Err(why) => return why.into(),
     };
     let changes = body.resources.iter().map(|it| ResourceChange {
         kind: it.resource_type,
-        name: name_inside(world, it.resource_type, &it.resource_name),
+        name: name_inside(metadata, it.resource_type, &it.resource_name),
         changes: it.configs.iter().map(|it| (it.name.clone(), Op::Set, it.value.clone())).collect(),
     });
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
     let changes: Vec<_> = changes.collect();
-    let checked = Checked::new(world, named, &changes);
-    let check = checked.tls_check(world, &changes, true);
+    let checked = Checked::new(metadata, named, &changes);
+    let check = checked.tls_check(metadata, &changes, true);
     checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
     checked.forward(request, &body, check, |response: AlterConfigsResponse| {
         let results = response.responses.into_iter().map(|it| {
@@ -150,7 +150,7 @@ pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
 }
 
 /// Answers an IncrementalAlterConfigs request.
-pub fn change(world: &World, request: &Request<'_>) -> Outcome {
+pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     let mut body: IncrementalAlterConfigsRequest = match read(request) {
         Ok(body) => body,
         Err(why) => return why.into(),
@@ -167,7 +167,7 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
             Ok(id @ 0..) if kind == RESOURCE_BROKER && removes_throttle(&changes) => {
                 Ok(id.to_string())
             }
-            _ => name_inside(world, kind, name),
+            _ => name_inside(metadata, kind, name),
         };
         ResourceChange { kind, name, changes }
     });
@@ -177,8 +177,8 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
         let result = broker_loggers::alter(loggers, body.validate_only);
         return Outcome::Reply(reply(request.reply_to(), named.zip([result])));
     }
-    let checked = Checked::new(world, named, &changes);
-    let check = checked.tls_check(world, &changes, false);
+    let checked = Checked::new(metadata, named, &changes);
+    let check = checked.tls_check(metadata, &changes, false);
     checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
     checked.forward(request, &body, check, |response: IncrementalAlterConfigsResponse| {
         let results = response.responses.into_iter().map(|it| {
@@ -204,7 +204,7 @@ fn read<Q: Message>(request: &Request<'_>) -> Result<Q, BadRequest> {
 
 /// The name under which a resource is stored in the metadata log, or the reason why the name is
 /// invalid.
-fn name_inside(world: &World, kind: i8, name: &str) -> Result<String, InvalidSetting> {
+fn name_inside(metadata: &MetadataCache, kind: i8, name: &str) -> Result<String, InvalidSetting> {
     let is_of_node = kind == RESOURCE_BROKER || kind == RESOURCE_BROKER_LOGGER;
     if !is_of_node || (name.is_empty() && kind == RESOURCE_BROKER) {
         return Ok(name.to_string());
@@ -212,7 +212,7 @@ fn name_inside(world: &World, kind: i8, name: &str) -> Result<String, InvalidSet
     let Ok(id) = name.parse::<i32>() else {
         return Err(InvalidSetting(format!("Node id must be an integer, but it is: {name}")));
     };
-    let own = world.config.node_id;
+    let own = metadata.config.node_id;
     if id == own {
         return Ok(own.to_string());
     }

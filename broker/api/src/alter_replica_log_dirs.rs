@@ -20,18 +20,23 @@ use ringlog_wire::api::alter_replica_log_dirs::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PARTITIONS_MAX, Request, World, denied};
+use super::{MetadataCache, Outcome, PARTITIONS_MAX, Request, denied};
 
 /// Answers an AlterReplicaLogDirs request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
+pub fn handle(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     answer_each(request, |path, name, index| {
-        request_move(world, path, name, index).err().unwrap_or(ErrorCode::None)
+        request_move(metadata, path, name, index).err().unwrap_or(ErrorCode::None)
     })
 }
 
-fn request_move(world: &World, path: &str, name: &str, index: i32) -> Result<(), ErrorCode> {
+fn request_move(
+    metadata: &MetadataCache,
+    path: &str,
+    name: &str,
+    index: i32,
+) -> Result<(), ErrorCode> {
     let refuse_if = |is_refused, code| if is_refused { Err(code) } else { Ok(()) };
-    let dirs = &world.dirs;
+    let dirs = &metadata.dirs;
     let is_too_long = MoveNames::new(name, index, Uuid::ZERO).is_none();
     refuse_if(is_too_long, ErrorCode::InvalidTopicException)?;
     refuse_if(dirs.absent.iter().any(|it| it.path == path), ErrorCode::KafkaStorageError)?;
@@ -42,10 +47,10 @@ fn request_move(world: &World, path: &str, name: &str, index: i32) -> Result<(),
         .map(DirIndex::at)
         .ok_or(ErrorCode::LogDirNotFound)?;
     refuse_if(dirs.open[dir].is_down(), ErrorCode::KafkaStorageError)?;
-    let known = world.placed(name, index).map(|(of, _)| of);
+    let known = metadata.placed(name, index).map(|(of, _)| of);
     let present = known.ok().and_then(|of| dirs.dir_of(of));
     // Naming the present directory cancels a move, which a cordon must not prevent.
-    let is_barred = present != Some(dir) && is_cordoned(world.config_sources(), path);
+    let is_barred = present != Some(dir) && is_cordoned(metadata.config_sources(), path);
     refuse_if(is_barred, ErrorCode::InvalidReplicaAssignment)?;
     if present.is_none() {
         dirs.homes().prefer(name, index, dir);
@@ -53,12 +58,12 @@ fn request_move(world: &World, path: &str, name: &str, index: i32) -> Result<(),
     let of = known?;
     // A move is the way out of a full disk.
     let is_offline =
-        world.offline.cause(of.topic, of.index).is_some_and(|it| it != Cause::DiskFull)
+        metadata.offline.cause(of.topic, of.index).is_some_and(|it| it != Cause::DiskFull)
             || present.is_some_and(|it| dirs.open[it].is_down());
     refuse_if(is_offline, ErrorCode::KafkaStorageError)?;
     dirs.homes().request(of, dir);
     refuse_if(
-        present.is_none() || world.role(of) == Role::NoReplica,
+        present.is_none() || metadata.role(of) == Role::NoReplica,
         ErrorCode::ReplicaNotAvailable,
     )
 }

@@ -13,18 +13,18 @@ use ringlog_wire::api::api_versions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World, frame_reply};
+use super::{MetadataCache, Outcome, Request, frame_reply};
 use crate::controller::{Answer, Call, Handled};
 
 /// Answers an ApiVersions request. `served` are the APIs of the listener that received it.
 pub fn handle(
-    world: &World,
+    metadata: &MetadataCache,
     request: &Request<'_>,
     served: impl Iterator<Item = &'static Api>,
 ) -> Outcome {
-    let node_id = world.config.node_id;
+    let node_id = metadata.config.node_id;
     let supported = features::supported();
-    request.answer(|body| respond(&world.image, node_id, supported, request, body, served))
+    request.answer(|body| respond(&metadata.image, node_id, supported, request, body, served))
 }
 
 /// Like [`handle`], on the controller listener.

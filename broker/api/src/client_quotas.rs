@@ -9,13 +9,13 @@ use ringlog_wire::api::describe_client_quotas::{
     EntryData, MATCH_ANY, MATCH_DEFAULT, MATCH_EXACT, ValueData,
 };
 
-use super::{Outcome, Request, World};
+use super::{MetadataCache, Outcome, Request};
 
 type QuotaError = (ErrorCode, &'static str);
 
 /// Answers a DescribeClientQuotas request.
-pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
-    request.answer(|filter| matching(&world.image.quotas, &filter))
+pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
+    request.answer(|filter| matching(&metadata.image.quotas, &filter))
 }
 
 fn matching(quotas: &Quotas, filter: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {

@@ -22,11 +22,11 @@ use crate::partitions::{DeleteRecords, Operations, Results};
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: DeleteRecordsRequest) -> Outcome {
     let mut subrequests = Operations::new();
     for topic in &body.topics {
-        let world = view.open(Delete, Resource::topic(&topic.name));
+        let metadata = view.open(Delete, Resource::topic(&topic.name));
         for partition in &topic.partitions {
             let subrequest =
                 DeleteRecords { before: partition.offset, timeout_ms: body.timeout_ms };
-            let placed = world.and_then(|it| it.placed(&topic.name, partition.partition_index));
+            let placed = metadata.and_then(|it| it.placed(&topic.name, partition.partition_index));
             let placed = match placed {
                 Ok(_) if is_internal(&topic.name) => Err(ErrorCode::InvalidTopicException),
                 placed => placed,

@@ -12,12 +12,16 @@ use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::api::metadata::OPERATIONS_UNKNOWN;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World};
+use super::{MetadataCache, Outcome, Request};
 
 /// Answers a DescribeCluster request.
-pub fn handle(world: &World, request: &Request<'_>, body: DescribeClusterRequest) -> Outcome {
+pub fn handle(
+    metadata: &MetadataCache,
+    request: &Request<'_>,
+    body: DescribeClusterRequest,
+) -> Outcome {
     let response = match body.endpoint_type {
-        ENDPOINTS_BROKERS => answer(world, &body, request),
+        ENDPOINTS_BROKERS => answer(metadata, &body, request),
         ENDPOINTS_CONTROLLERS => refused(
             ErrorCode::MismatchedEndpointType,
             "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of \
@@ -38,15 +42,15 @@ fn refused(error_code: ErrorCode, text: String) -> DescribeClusterResponse {
 }
 
 fn answer(
-    world: &World,
+    metadata: &MetadataCache,
     view: &DescribeClusterRequest,
     request: &Request<'_>,
 ) -> DescribeClusterResponse {
     let listener = request.listener;
-    let brokers = world.image.brokers.values();
+    let brokers = metadata.image.brokers.values();
     let brokers = brokers.filter(|broker| view.include_fenced_brokers || !broker.fenced);
     let brokers = brokers.filter_map(|broker| {
-        let NodeEndpoint { node_id, host, port, rack } = world.endpoint_of(broker, listener)?;
+        let NodeEndpoint { node_id, host, port, rack } = metadata.endpoint_of(broker, listener)?;
         Some(DescribeClusterBroker {
             broker_id: node_id,
             host,
@@ -55,15 +59,15 @@ fn answer(
             is_fenced: broker.fenced,
         })
     });
-    let http = world.config.http_listen.filter(|_| view.include_http);
+    let http = metadata.config.http_listen.filter(|_| view.include_http);
     DescribeClusterResponse {
         http_address: http.map(|it| it.address.to_string()).unwrap_or_default(),
         http_has_tls: http.is_some_and(|it| it.has_tls),
-        cluster_id: world.image.cluster_id.to_string(),
-        controller_id: world.controller_id(listener),
+        cluster_id: metadata.image.cluster_id.to_string(),
+        controller_id: metadata.controller_id(listener),
         brokers: brokers.collect(),
         cluster_authorized_operations: if view.include_cluster_authorized_operations {
-            world.policy().guard(request).cluster_operations()
+            metadata.policy().guard(request).cluster_operations()
         } else {
             OPERATIONS_UNKNOWN
         },

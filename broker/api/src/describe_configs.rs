@@ -21,7 +21,7 @@ use ringlog_wire::codec::Writer;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::{Form, Message, Wire};
 
-use super::{Outcome, Reply, Request, View, World, screens, topology};
+use super::{MetadataCache, Outcome, Reply, Request, View, screens, topology};
 use crate::controller::{Answer, Call, Handled};
 use crate::guard::message_of;
 use crate::pieces::DESCRIBED_RESOURCES_MAX;
@@ -102,21 +102,21 @@ fn describe(
     statics: &mut Statics,
 ) -> Result<Vec<Entry>, MetadataError> {
     let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
-    let world = view
+    let metadata = view
         .open(DescribeConfigs, guarded)
         .map_err(|code| MetadataError::new(code, message_of(code)))?;
-    let mut sources = world.config_sources();
+    let mut sources = metadata.config_sources();
     if resource.resource_type == RESOURCE_BROKER && !resource.resource_name.is_empty() {
-        sources.statics = statics.get_or_insert_with(|| statics_of(world));
+        sources.statics = statics.get_or_insert_with(|| statics_of(metadata));
     }
     entries_of(sources, resource)
 }
 
 /// All that the broker tells about the settings with which it was started.
-fn statics_of(world: &World) -> BTreeMap<String, String> {
+fn statics_of(metadata: &MetadataCache) -> BTreeMap<String, String> {
     // A broker that joins after the last Apache broker has left learns from this one.
-    let mut statics = topology::statics(&world.config);
-    let learned = world.holds.unresolved(world.config_sources());
+    let mut statics = topology::statics(&metadata.config);
+    let learned = metadata.holds.unresolved(metadata.config_sources());
     statics.extend(learned.map(|(_, it)| (it.name.to_string(), it.value.clone())));
     statics
 }

@@ -23,14 +23,18 @@ use ringlog_wire::api::describe_log_dirs::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PARTITIONS_MAX, Request, World};
+use super::{MetadataCache, Outcome, PARTITIONS_MAX, Request};
 use crate::partitions::{MeasureSize, Operations, Results};
 
 /// A requested partition: its topic and its index.
 type NamedPartition = (Arc<TopicName>, i32);
 
 /// Answers a DescribeLogDirs request.
-pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest) -> Outcome {
+pub fn handle(
+    metadata: &MetadataCache,
+    request: &Request<'_>,
+    body: DescribeLogDirsRequest,
+) -> Outcome {
     let asked: Vec<NamedPartition> = match &body.topics {
         Some(topics)
             if topics.iter().map(|t| t.partitions.len()).sum::<usize>() > PARTITIONS_MAX =>
@@ -40,7 +44,7 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
         Some(topics) => {
             // Unknown topics are left out of the response, so their names need not be kept.
             let here = topics.iter().filter_map(|asked| {
-                Some((&world.topics.named(&asked.topic)?.name, &asked.partitions))
+                Some((&metadata.topics.named(&asked.topic)?.name, &asked.partitions))
             });
             let all = here.flat_map(|(name, indexes)| {
                 indexes.iter().map(move |index| (Arc::clone(name), *index))
@@ -48,7 +52,7 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
             all.collect()
         }
         None => {
-            let topics = world.topics.ids().filter_map(|id| world.topics.with_id(id));
+            let topics = metadata.topics.ids().filter_map(|id| metadata.topics.with_id(id));
             let all = topics.flat_map(|topic| {
                 let indexes = 0..topic.places.len() as i32;
                 indexes.map(|index| (Arc::clone(&topic.name), index))
@@ -58,12 +62,12 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
     };
     let mut subrequests = Operations::new();
     for (name, index) in &asked {
-        subrequests.push(world.placed(&name.name, *index), MeasureSize);
+        subrequests.push(metadata.placed(&name.name, *index), MeasureSize);
     }
-    let dirs = Arc::clone(&world.dirs);
-    let fitness = world.offline.fitness() as i8;
+    let dirs = Arc::clone(&metadata.dirs);
+    let fitness = metadata.offline.fitness() as i8;
     let has_failed = fitness == Fitness::Failed as i8;
-    let sources = world.config_sources();
+    let sources = metadata.config_sources();
     let cordons: Vec<_> = dirs.open.iter().map(|dir| is_cordoned(sources, &dir.path)).collect();
     let describe = move |answers| {
         let topics = topics_by_dir(&dirs, asked, answers);

@@ -20,12 +20,12 @@ use crate::partitions::{ListProducers, Operations, Results};
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeProducersRequest) -> Outcome {
     let mut subrequests = Operations::new();
     for topic in &body.topics {
-        let world = match check_topic_name(&topic.name) {
+        let metadata = match check_topic_name(&topic.name) {
             Ok(()) => view.open(Read, Resource::topic(&topic.name)),
             Err(_) => Err(ErrorCode::InvalidTopicException),
         };
         for index in &topic.partition_indexes {
-            let placed = world.and_then(|it| it.placed(&topic.name, *index));
+            let placed = metadata.and_then(|it| it.placed(&topic.name, *index));
             subrequests.push(placed, ListProducers);
         }
     }

@@ -135,7 +135,7 @@ fn completed(
 ) -> Group {
     let allowed =
         read.and_then(|it| Ok((view.open(Describe, Resource::group(&group.group_id))?, it)));
-    let (world, offsets) = match allowed {
+    let (metadata, offsets) = match allowed {
         Ok(allowed) => allowed,
         Err(error_code) => return Group { error_code, topics: Vec::new(), ..group },
     };
@@ -151,7 +151,7 @@ fn completed(
     };
     let topics =
         offsets.chunk_by(|a, b| a.partition.topic == b.partition.topic).filter_map(|offsets| {
-            let topic = world.image.topic(offsets[0].partition.topic)?;
+            let topic = metadata.image.topic(offsets[0].partition.topic)?;
             view.may_describe(&topic.name).then(|| Topic {
                 topic_name: topic.name.to_string(),
                 topic_id: topic.id,

@@ -17,7 +17,7 @@ use ringlog_wire::api::describe_topic_partitions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, View, World};
+use super::{MetadataCache, Outcome, Request, View};
 
 /// The most partitions in one page of the response (Kafka's `max.request.partition.size.limit`).
 const PARTITIONS_PER_PAGE_MAX: i32 = 2000;
@@ -65,7 +65,7 @@ fn page(
     // When listing all topics, visit only those of this page.
     let all = body.topics.is_empty().then(|| view.topics_from(begin));
     let all = all.into_iter().flatten();
-    let all = all.map(|(world, topic)| (Cow::Borrowed(&*topic.name), Some((world, topic))));
+    let all = all.map(|(metadata, topic)| (Cow::Borrowed(&*topic.name), Some((metadata, topic))));
     let mut allowed = Vec::new();
     let mut forbidden = Vec::new();
     for name in body.topics.into_iter().map(|it| it.name).skip_while(|it| it.as_str() < begin) {
@@ -83,7 +83,7 @@ fn page(
             break;
         }
         let operations = view.guard.operations(Resource::topic(&name));
-        let Some((world, topic)) = found else {
+        let Some((metadata, topic)) = found else {
             response.topics.push(unknown(name.into_owned(), operations));
             continue;
         };
@@ -92,7 +92,7 @@ fn page(
         let mut partitions = topic.partitions.range(first..);
         let told = partitions.by_ref().take(left);
         let told: Vec<_> = told
-            .map(|(index, partition)| describe(world, topic, *index, partition, listener))
+            .map(|(index, partition)| describe(metadata, topic, *index, partition, listener))
             .collect();
         left -= told.len();
         response.topics.push(topic_of(topic, told, operations));
@@ -139,17 +139,18 @@ fn topic_of(
 }
 
 fn describe(
-    world: &World,
+    metadata: &MetadataCache,
     topic: &TopicImage,
     index: i32,
     partition: &PartitionImage,
     listener: ListenerId,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let (isr_nodes, offline_replicas) = world.isr_and_offline(topic.id, index, partition, listener);
+    let (isr_nodes, offline_replicas) =
+        metadata.isr_and_offline(topic.id, index, partition, listener);
     DescribeTopicPartitionsResponsePartition {
         error_code: ErrorCode::None,
         partition_index: index,
-        leader_id: if world.lacks_listener(partition.leader, listener) {
+        leader_id: if metadata.lacks_listener(partition.leader, listener) {
             -1
         } else {
             partition.leader

@@ -21,7 +21,7 @@ use ringlog_wire::batch::outlines;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::{Uuid, frame, header};
 
-use super::{Outcome, PARTITIONS_MAX, Reply, ReplyTo, Request, World};
+use super::{MetadataCache, Outcome, PARTITIONS_MAX, Reply, ReplyTo, Request};
 use crate::guard::Guard;
 
 /// Up to this many partitions, duplicates in a request are found by linear search. Larger requests
@@ -65,7 +65,7 @@ pub enum Requester {
 impl Requester {
     /// The sender of a request, and which records it may read.
     pub fn of(
-        world: &World,
+        metadata: &MetadataCache,
         view: &RequestView<'_>,
         listener: ListenerId,
     ) -> (Requester, Isolation) {
@@ -75,11 +75,11 @@ impl Requester {
                 Isolation::Replica,
             );
         }
-        let requester = match world.config.cluster.selects_by_rack {
+        let requester = match metadata.config.cluster.selects_by_rack {
             _ if view.version() < 11 => Requester::OldConsumer,
             _ if view.cluster_id().is_some() => Requester::Repairer,
             true => {
-                let mut brokers = world.image.brokers.values();
+                let mut brokers = metadata.image.brokers.values();
                 Requester::Consumer(
                     brokers
                         .find(|it| it.rack.as_deref() == Some(view.rack_id()))
@@ -108,12 +108,12 @@ impl FetchPrincipal {
     /// The client of a request, or `None` if the broker has no authorizer.
     #[inline]
     pub fn of(
-        world: &World,
+        metadata: &MetadataCache,
         request: &Request<'_>,
         view: &RequestView<'_>,
     ) -> Option<FetchPrincipal> {
-        let subject = world.policy().guard(request).subject()?;
-        let is_repair = view.cluster_id() == Some(&*world.image.cluster_id);
+        let subject = metadata.policy().guard(request).subject()?;
+        let is_repair = view.cluster_id() == Some(&*metadata.image.cluster_id);
         Some(FetchPrincipal { subject, is_follower: view.replica_id() >= 0, is_repair })
     }
 
@@ -128,13 +128,13 @@ impl FetchPrincipal {
         }
     }
 
-    fn guard<'a>(&'a self, world: &'a World) -> Guard<'a> {
-        world.policy().guard_of(&API, &self.subject.principal, self.subject.host)
+    fn guard<'a>(&'a self, metadata: &'a MetadataCache) -> Guard<'a> {
+        metadata.policy().guard_of(&API, &self.subject.principal, self.subject.host)
     }
 
     /// Whether the client may read a topic. A follower may read all topics or none.
-    pub fn may_read(&self, world: &World, topic: &str) -> bool {
-        let guard = self.guard(world);
+    pub fn may_read(&self, metadata: &MetadataCache, topic: &str) -> bool {
+        let guard = self.guard(metadata);
         let (operation, resource) = self.needs(&guard, topic);
         guard.allows(operation, resource)
     }
@@ -142,11 +142,11 @@ impl FetchPrincipal {
     /// Gives the partitions that the client may not read the error TOPIC_AUTHORIZATION_FAILED.
     pub fn refuse_forbidden(
         &self,
-        world: &World,
+        metadata: &MetadataCache,
         topics: &Groups,
         mut fetches: &mut [(PartitionFetch, Result<Place, ErrorCode>)],
     ) {
-        let guard = self.guard(world);
+        let guard = self.guard(metadata);
         for (topic, count) in topics {
             let of_topic = fetches.split_off_mut(..*count).expect("the groups cover the fetches");
             let Some((first, place)) = of_topic.first() else { continue };
@@ -154,7 +154,7 @@ impl FetchPrincipal {
                 continue;
             }
             // A session may have learned of an id before this shard knew the topic's name.
-            let known = world.topics.with_id(first.from.topic);
+            let known = metadata.topics.with_id(first.from.topic);
             let (operation, resource) =
                 self.needs(&guard, &known.map_or(topic, |it| &it.name).name);
             if guard.check(operation, resource).is_err() {
@@ -319,18 +319,25 @@ pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, Outcome> {
 
 /// Lists the partitions of a request without a session. As in Kafka, a partition that is listed
 /// twice keeps its first position and takes the parameters of its last entry.
-pub fn plan(world: &World, view: &RequestView<'_>, principal: Option<&FetchPrincipal>) -> Planned {
+pub fn plan(
+    metadata: &MetadataCache,
+    view: &RequestView<'_>,
+    principal: Option<&FetchPrincipal>,
+) -> Planned {
     let (mut topics, mut fetches): Planned = Default::default();
     let by_id = view.version() >= 13;
     let count: usize = view.topics().map(|topic| topic.partitions().len()).sum();
     let mut table = (count > PARTITIONS_FEW).then(|| HashMap::with_capacity(count));
     for view in view.topics() {
-        let topic =
-            if by_id { world.topics.with_id(view.topic_id) } else { world.topics.named(view.name) };
-        let mut name = topic_name(world, &view, by_id);
+        let topic = if by_id {
+            metadata.topics.with_id(view.topic_id)
+        } else {
+            metadata.topics.named(view.name)
+        };
+        let mut name = topic_name(metadata, &view, by_id);
         // Duplicates of a forbidden name must not show whether it exists.
         let topic =
-            topic.filter(|_| by_id || principal.is_none_or(|it| it.may_read(world, view.name)));
+            topic.filter(|_| by_id || principal.is_none_or(|it| it.may_read(metadata, view.name)));
         if topic.is_none() && name.id != view.topic_id {
             name = Arc::new(TopicName { name: view.name.into(), id: view.topic_id });
         }
@@ -357,9 +364,12 @@ pub fn plan(world: &World, view: &RequestView<'_>, principal: Option<&FetchPrinc
 }
 
 /// The name and id of a requested topic. For an unknown topic, they are taken from the request.
-pub fn topic_name(world: &World, view: &TopicView<'_>, by_id: bool) -> Arc<TopicName> {
-    let topic =
-        if by_id { world.topics.with_id(view.topic_id) } else { world.topics.named(view.name) };
+pub fn topic_name(metadata: &MetadataCache, view: &TopicView<'_>, by_id: bool) -> Arc<TopicName> {
+    let topic = if by_id {
+        metadata.topics.with_id(view.topic_id)
+    } else {
+        metadata.topics.named(view.name)
+    };
     match topic {
         Some(topic) => Arc::clone(&topic.name),
         None => Arc::new(TopicName { name: view.name.into(), id: view.topic_id }),
@@ -409,7 +419,7 @@ pub fn reply(
     isolation: Isolation,
     topics: &[(Arc<TopicName>, usize)],
     results: Vec<Fetched>,
-    world: &World,
+    metadata: &MetadataCache,
 ) -> Reply<Slice> {
     let mut out = Vec::with_capacity(128 + 64 * results.len());
     let start = header::begin_response(to.api, to.version, to.correlation_id, &mut out);
@@ -429,7 +439,7 @@ pub fn reply(
                 ErrorCode::UnknownTopicId if to.version < 13 => ErrorCode::UnknownTopicOrPartition,
                 error => error,
             };
-            let leader = world.leader_hint(topic.id, index, error);
+            let leader = metadata.leader_hint(topic.id, index, error);
             leaders.extend(leader.map(|(id, _)| id));
             let aborted = fetched.aborted.iter().map(|txn| (txn.producer_id, txn.first_offset));
             let aborted: Vec<_> = aborted.collect();
@@ -451,7 +461,7 @@ pub fn reply(
     }
     leaders.sort_unstable();
     leaders.dedup();
-    let records_bytes = writer.finish(&world.endpoints(&leaders, to.listener));
+    let records_bytes = writer.finish(&metadata.endpoints(&leaders, to.listener));
     if out.len() - start + records_bytes > frame::SIZE_MAX {
         return Reply::from(Vec::new());
     }

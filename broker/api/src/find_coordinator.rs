@@ -51,7 +51,9 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: FindCoordinatorReque
         let topics = vec![topic_of(view.config(), kind)];
         // Only an envelope lets the response wait for the topic, so use one if any client may.
         let creator = if view.guard.is_on() { Creator::Broker } else { Creator::Client };
-        return forward::create_on_first_use(request, creator, topics, |world| respond(world, ()));
+        return forward::create_on_first_use(request, creator, topics, |metadata| {
+            respond(metadata, ())
+        });
     }
     let response = answer(request.version, body, &mut locator(*view, to.listener));
     Outcome::Reply(to.answer(&response))
@@ -112,12 +114,12 @@ fn locator(
 ) -> impl FnMut(Kind, &str) -> Result<NodeEndpoint, ErrorCode> {
     let brokers = view.brokers(listener);
     move |kind, key| {
-        let world = view.open(right_of(kind), resource_of(kind, key))?;
+        let metadata = view.open(right_of(kind), resource_of(kind, key))?;
         let of = match kind {
-            Kind::Shares => world.coordinator_of(kind, key.parse::<ShareKey>()?)?,
-            _ => world.coordinator_of(kind, key)?,
+            Kind::Shares => metadata.coordinator_of(kind, key.parse::<ShareKey>()?)?,
+            _ => metadata.coordinator_of(kind, key)?,
         };
-        let leader = world.image.partition(of.topic, of.index).map(|it| it.leader);
+        let leader = metadata.image.partition(of.topic, of.index).map(|it| it.leader);
         let found = brokers.iter().find(|broker| Some(broker.node_id) == leader);
         found.cloned().ok_or(ErrorCode::CoordinatorNotAvailable)
     }

@@ -21,7 +21,7 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
 
 use self::refusals::Forwardable;
-use super::{BadRequest, ELEMENTS_MAX, Outcome, Reply, Request, World};
+use super::{BadRequest, ELEMENTS_MAX, MetadataCache, Outcome, Reply, Request};
 use crate::outcome::Wrapped;
 
 pub use crate::outcome::Failure;
@@ -50,26 +50,27 @@ pub(crate) fn handle_decoded(request: &Request<'_>, forwardable: Forwardable) ->
     let timeout_ms = timeout_ms.and_then(|ms| u64::try_from(ms).ok());
     let wait =
         timeout_ms.map_or(WAIT_MAX, |ms| Duration::from_millis(ms).clamp(WAIT_MIN, WAIT_MAX));
-    let after = move |_: &World, envelope: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
-        match result.map_err(explain) {
-            Ok(response) => {
-                let parsed = header::parse_response(to.api, to.version, &response);
-                let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
-                Outcome::Reply(Reply { errors, ..framed(&response) })
+    let after =
+        move |_: &MetadataCache, envelope: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
+            match result.map_err(explain) {
+                Ok(response) => {
+                    let parsed = header::parse_response(to.api, to.version, &response);
+                    let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
+                    Outcome::Reply(Reply { errors, ..framed(&response) })
+                }
+                // On a new connection the client asks for the API versions again.
+                Err(MetadataError { code: code @ ErrorCode::UnsupportedVersion, .. }) => {
+                    Outcome::Close(format!("{} cannot be forwarded: {code}", to.api.name))
+                }
+                Err(MetadataError { code, message }) => {
+                    let parsed = RequestHeader::parse(to.api, &envelope.request_data);
+                    let (_, body) = parsed.expect("this broker has encoded the header");
+                    let decoded = Forwardable::decode(to.api, to.version, body);
+                    let refuse = decoded.expect("it was decoded before").refuse;
+                    Outcome::Reply(refuse(to, code, Some(message)))
+                }
             }
-            // On a new connection the client asks for the API versions again.
-            Err(MetadataError { code: code @ ErrorCode::UnsupportedVersion, .. }) => {
-                Outcome::Close(format!("{} cannot be forwarded: {code}", to.api.name))
-            }
-            Err(MetadataError { code, message }) => {
-                let parsed = RequestHeader::parse(to.api, &envelope.request_data);
-                let (_, body) = parsed.expect("this broker has encoded the header");
-                let decoded = Forwardable::decode(to.api, to.version, body);
-                let refuse = decoded.expect("it was decoded before").refuse;
-                Outcome::Reply(refuse(to, code, Some(message)))
-            }
-        }
-    };
+        };
     Outcome::Forward(Box::new(Wrapped { wait, ..wrap(request) }), Box::new(after))
 }
 
@@ -80,15 +81,16 @@ pub fn call<R: Message>(
     api: &'static Api,
     version: i16,
     body: &impl Message,
-    respond: impl FnOnce(&World, Result<R, MetadataError>) -> Reply<Slice> + 'static,
+    respond: impl FnOnce(&MetadataCache, Result<R, MetadataError>) -> Reply<Slice> + 'static,
 ) -> Outcome {
     let mut bytes = Vec::new();
     body.write(version, &mut bytes);
     let mut wrapped = wrap(&Request { api, version, body: &bytes, ..*request });
     wrapped.bytes += request.body.len();
-    let after = move |world: &World, _: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
-        Outcome::Reply(respond(world, decoded(api, version, result)))
-    };
+    let after =
+        move |metadata: &MetadataCache, _: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
+            Outcome::Reply(respond(metadata, decoded(api, version, result)))
+        };
     Outcome::Forward(Box::new(wrapped), Box::new(after))
 }
 
@@ -107,12 +109,14 @@ pub fn create_on_first_use<R: Message>(
     request: &Request<'_>,
     creator: Creator,
     topics: Vec<CreatableTopic>,
-    respond: impl FnOnce(&World) -> R + 'static,
+    respond: impl FnOnce(&MetadataCache) -> R + 'static,
 ) -> Outcome {
     let to = request.reply_to();
     let create = CreateTopicsRequest { topics, ..Default::default() };
     let api = &create_topics::API;
-    let reply = move |world: &World, _: Result<CreateTopicsResponse, _>| to.answer(&respond(world));
+    let reply = move |metadata: &MetadataCache, _: Result<CreateTopicsResponse, _>| {
+        to.answer(&respond(metadata))
+    };
     let mut outcome = call(request, api, CREATE_TOPICS_VERSION, &create, reply);
     if let Outcome::Forward(wrapped, _) = &mut outcome {
         wrapped.is_optional = true;
@@ -125,7 +129,7 @@ pub fn create_on_first_use<R: Message>(
 /// it by the broker's login. The response names no topic if the controller has not answered.
 pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> Outcome {
     let to = request.reply_to();
-    let respond = move |_: &World, result: Result<CreateTopicsResponse, MetadataError>| {
+    let respond = move |_: &MetadataCache, result: Result<CreateTopicsResponse, MetadataError>| {
         to.answer(&result.unwrap_or_default())
     };
     let mut outcome = call(request, &create_topics::API, CREATE_TOPICS_VERSION, &create, respond);

@@ -1,12 +1,12 @@
-//! Kafka's APIs, one file each: `(world, request) → outcome`.
+//! Kafka's APIs, one file each: `(metadata, request) → outcome`.
 //!
-//! A handler takes a [`Request`], usually with its decoded body, reads the [`World`], and returns
-//! an [`Outcome`]: the reply, or whom the node has to ask and how their answers become the reply.
-//! It changes nothing and never waits. Produce and Fetch borrow from the receive buffer, so their
-//! files only parse and encode; `node::requests` runs them.
+//! A handler takes a [`Request`], usually with its decoded body, reads the [`MetadataCache`], and
+//! returns an [`Outcome`]: the reply, or whom the node has to ask and how their answers become the
+//! reply. It changes nothing and never waits. Produce and Fetch borrow from the receive buffer, so
+//! their files only parse and encode; `node::requests` runs them.
 //!
-//! A handler gets the whole [`World`] only after its row's [`right`] has been checked. If the right
-//! depends on what the request names, the handler gets a [`View`] instead.
+//! A handler gets the whole [`MetadataCache`] only after its row's [`right`] has been checked. If
+//! the right depends on what the request names, the handler gets a [`View`] instead.
 //!
 //! To add an API: describe its messages in `wire/src/api` and list it in `wire/src/api.rs`, write a
 //! file here (`heartbeat.rs` and `describe_cluster.rs` are small), and add a row to [`table`] and a
@@ -55,6 +55,7 @@ pub mod list_groups;
 pub mod list_offsets;
 pub mod list_transactions;
 pub mod metadata;
+pub mod metadata_cache;
 pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
@@ -80,10 +81,9 @@ pub mod table;
 pub mod topology;
 pub mod txn_offset_commit;
 pub mod view;
-pub mod world;
 pub mod write_txn_markers;
 
+pub use metadata_cache::MetadataCache;
 pub use outcome::{BadRequest, Outcome};
 pub use request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, ReplyTo, Request, frame_reply};
 pub use view::View;
-pub use world::World;

@@ -11,7 +11,7 @@ use ringlog_wire::api::list_config_resources::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World};
+use super::{MetadataCache, Outcome, Request};
 
 /// The resource types, in the order in which Kafka lists them.
 const KINDS: [i8; 5] = [
@@ -23,7 +23,11 @@ const KINDS: [i8; 5] = [
 ];
 
 /// Answers a ListConfigResources request.
-pub fn handle(world: &World, request: &Request<'_>, body: ListConfigResourcesRequest) -> Outcome {
+pub fn handle(
+    metadata: &MetadataCache,
+    request: &Request<'_>,
+    body: ListConfigResourcesRequest,
+) -> Outcome {
     let asked = match request.version {
         0 => vec![RESOURCE_CLIENT_METRICS],
         _ => body.resource_types,
@@ -33,22 +37,24 @@ pub fn handle(world: &World, request: &Request<'_>, body: ListConfigResourcesReq
         response.error_code = ErrorCode::UnsupportedVersion;
     } else {
         let wanted = KINDS.iter().filter(|kind| asked.is_empty() || asked.contains(kind));
-        response.config_resources = wanted.flat_map(|kind| resources(world, *kind)).collect();
+        response.config_resources = wanted.flat_map(|kind| resources(metadata, *kind)).collect();
     }
     let to = request.reply_to();
     Outcome::Reply(to.answer(&response))
 }
 
-fn resources(world: &World, kind: i8) -> Vec<ConfigResource> {
+fn resources(metadata: &MetadataCache, kind: i8) -> Vec<ConfigResource> {
     let names: Vec<String> = match kind {
         RESOURCE_TOPIC => {
-            world.image.topics_by_name().map(|topic| topic.name.to_string()).collect()
+            metadata.image.topics_by_name().map(|topic| topic.name.to_string()).collect()
         }
         RESOURCE_BROKER | RESOURCE_BROKER_LOGGER => {
-            let brokers = world.image.brokers.values().filter(|broker| !broker.fenced);
+            let brokers = metadata.image.brokers.values().filter(|broker| !broker.fenced);
             brokers.map(|broker| broker.id.to_string()).collect()
         }
-        RESOURCE_GROUP => group_config::configured_groups(&world.image).map(String::from).collect(),
+        RESOURCE_GROUP => {
+            group_config::configured_groups(&metadata.image).map(String::from).collect()
+        }
         _ => Vec::new(),
     };
     let resource = |resource_name| ConfigResource { resource_name, resource_type: kind };

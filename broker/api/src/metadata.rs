@@ -21,7 +21,7 @@ use ringlog_wire::api::metadata::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, ReplyTo, Request, View, World, find_coordinator};
+use super::{MetadataCache, Outcome, ReplyTo, Request, View, find_coordinator};
 use crate::forward::AutoCreation;
 
 /// The most topics that one request may auto-create. Further topics are reported as unknown until
@@ -139,7 +139,7 @@ fn answer(
             });
             fresh.map(|asked| answer_topic(view, to, asked, refused)).collect()
         }
-        _ => view.topics_from("").map(|(world, topic)| describe(to, world, topic)).collect(),
+        _ => view.topics_from("").map(|(metadata, topic)| describe(to, metadata, topic)).collect(),
     };
     if body.include_topic_authorized_operations {
         // As in Kafka, unknown topic names get operations too, since they could be created.
@@ -179,30 +179,30 @@ fn answer_topic(
     };
     if !asked.topic_id.is_zero() {
         return match view.topic_with_id(Describe, asked.topic_id) {
-            Ok((world, topic)) => describe(to, world, topic),
+            Ok((metadata, topic)) => describe(to, metadata, topic),
             Err(code) => MetadataResponseTopic { name: None, ..unknown(code) },
         };
     }
     let name = asked.name.as_deref().unwrap_or_default();
     match (view.topic(name), refused.get(name)) {
         (Err(code), _) => MetadataResponseTopic { is_internal: false, ..unknown(code) },
-        (Ok(Some((world, topic))), _) => describe(to, world, topic),
+        (Ok(Some((metadata, topic))), _) => describe(to, metadata, topic),
         (Ok(None), Some(code)) => unknown(*code),
         _ if names::check_topic_name(name).is_err() => unknown(ErrorCode::InvalidTopicException),
         _ => unknown(ErrorCode::UnknownTopicOrPartition),
     }
 }
 
-fn describe(to: ReplyTo, world: &World, topic: &TopicImage) -> MetadataResponseTopic {
+fn describe(to: ReplyTo, metadata: &MetadataCache, topic: &TopicImage) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter().map(|(index, partition)| {
         let (leader_id, error_code) = match partition.leader {
             -1 => (-1, ErrorCode::LeaderNotAvailable),
-            id if !world.lacks_listener(id, to.listener) => (id, ErrorCode::None),
+            id if !metadata.lacks_listener(id, to.listener) => (id, ErrorCode::None),
             _ if to.version >= 6 => (-1, ErrorCode::ListenerNotFound),
             _ => (-1, ErrorCode::LeaderNotAvailable),
         };
         let (isr_nodes, offline_replicas) =
-            world.isr_and_offline(topic.id, *index, partition, to.listener);
+            metadata.isr_and_offline(topic.id, *index, partition, to.listener);
         MetadataResponsePartition {
             error_code,
             partition_index: *index,

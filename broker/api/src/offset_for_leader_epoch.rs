@@ -26,13 +26,13 @@ pub fn handle(
     let mut subrequests = Operations::new();
     let view = view.lifted_by(ClusterAction).unwrap_or(*view);
     for topic in &body.topics {
-        let world = view.open(Describe, Resource::topic(&topic.topic));
+        let metadata = view.open(Describe, Resource::topic(&topic.topic));
         for partition in &topic.partitions {
             let subrequest = FindEpochEnd {
                 current_epoch: partition.current_leader_epoch,
                 epoch: partition.leader_epoch,
             };
-            let placed = world.and_then(|it| it.placed(&topic.topic, partition.partition));
+            let placed = metadata.and_then(|it| it.placed(&topic.topic, partition.partition));
             subrequests.push(placed, subrequest);
         }
     }

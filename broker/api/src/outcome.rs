@@ -17,15 +17,15 @@ use ringlog_wire::message::Message;
 
 use crate::describe_share_group_offsets::ShareOffsetsCall;
 use crate::forward::AutoCreation;
+use crate::metadata_cache::MetadataCache;
 use crate::partitions::{
     Answers, OffsetFound, OffsetLookup, Operations, PartitionOperation, PartitionRequests, Results,
 };
 use crate::request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, Request};
-use crate::world::World;
 
 /// Builds the reply from the gathered results, using the broker's state at the time when they have
 /// all arrived.
-pub type Respond<A> = Box<dyn FnOnce(&World, A) -> Reply<Slice>>;
+pub type Respond<A> = Box<dyn FnOnce(&MetadataCache, A) -> Reply<Slice>>;
 
 /// Each coordinator's response or error, in the order of the requests.
 pub type CoordinatorAnswers = Vec<Result<ringlog_coordinators::Answer, ErrorCode>>;
@@ -134,7 +134,7 @@ pub enum Failure {
 /// Decides what a client gets, from the envelope that was forwarded and the controller's response
 /// with its header.
 pub type AfterForward =
-    Box<dyn FnOnce(&World, &EnvelopeRequest, Result<Vec<u8>, Failure>) -> Outcome>;
+    Box<dyn FnOnce(&MetadataCache, &EnvelopeRequest, Result<Vec<u8>, Failure>) -> Outcome>;
 
 /// Why a request is not run, and ends its connection. `api` is the name of the request's API.
 #[allow(missing_docs, reason = "each variant has its text")]

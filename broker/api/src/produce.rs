@@ -12,7 +12,7 @@ use ringlog_wire::api::produce::{PartitionResult, RecordError, RequestView, Resp
 use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PARTITIONS_MAX, ReplyTo, Request, World};
+use super::{MetadataCache, Outcome, PARTITIONS_MAX, ReplyTo, Request};
 use crate::guard::{Guard, message_of};
 
 /// The most record errors that one response lists, over all batches. An error entry can be larger
@@ -161,7 +161,7 @@ fn producers_of<'a>(
 
 /// The reply: `topics` says how many of the `entries` belong to each.
 pub fn reply(
-    world: &World,
+    metadata: &MetadataCache,
     to: ReplyTo,
     topics: &[(Arc<TopicName>, usize)],
     entries: &[Entry],
@@ -176,7 +176,7 @@ pub fn reply(
         for (topic, count) in topics {
             writer.topic(&topic.name, topic.id, *count);
             for entry in entries.by_ref().take(*count) {
-                let leader = world.leader_hint(topic.id, entry.index, entry.error);
+                let leader = metadata.leader_hint(topic.id, entry.index, entry.error);
                 leaders.extend(leader.map(|(id, _)| id));
                 let refusal = entry.refusal.as_deref();
                 problems.clear();
@@ -202,7 +202,7 @@ pub fn reply(
         }
         leaders.sort_unstable();
         leaders.dedup();
-        writer.finish(0, &world.endpoints(&leaders, to.listener));
+        writer.finish(0, &metadata.endpoints(&leaders, to.listener));
     })
 }
 

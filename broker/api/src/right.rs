@@ -93,7 +93,9 @@ pub fn completed(outcome: Outcome, complete: Complete) -> Outcome {
         Outcome::Reply(reply) => Outcome::Reply(complete(reply.bytes)),
         Outcome::Forward(wrapped, after) => Outcome::Forward(
             wrapped,
-            Box::new(|world, envelope, result| completed(after(world, envelope, result), complete)),
+            Box::new(|metadata, envelope, result| {
+                completed(after(metadata, envelope, result), complete)
+            }),
         ),
         Outcome::Close(_) | Outcome::TooLarge(_) => outcome,
         Outcome::CallCoordinators(_)

@@ -14,16 +14,16 @@ use ringlog_wire::api::describe_user_scram_credentials::{
     DescribeUserScramCredentialsResult,
 };
 
-use super::{Outcome, Request, World, forward, screens};
+use super::{MetadataCache, Outcome, Request, forward, screens};
 use crate::controller::{Call, Handled};
 use crate::right;
 use crate::right::Screened;
 
 /// Answers a DescribeUserScramCredentials request, with one result for each user.
-pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
+pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     let count =
         |body: &DescribeUserScramCredentialsRequest| body.users.as_ref().map_or(0, Vec::len);
-    let security = &world.image.security;
+    let security = &metadata.image.security;
     let result = |(user, is_repeated): (String, bool)| {
         let credentials = security.scram_credentials(&user).take_while(|it| it.name == user);
         let credential_infos: Vec<_> = (credentials.filter(|_| !is_repeated))
@@ -54,11 +54,11 @@ pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
 
 /// Forwards the changes that do not lock this broker out. An Apache controller would accept any.
 pub fn forward(
-    world: &World,
+    metadata: &MetadataCache,
     request: &Request<'_>,
     mut body: AlterUserScramCredentialsRequest,
 ) -> Outcome {
-    let users = NodeUsers { own: world.config.cluster.scram_users(), ..NodeUsers::default() };
+    let users = NodeUsers { own: metadata.config.cluster.scram_users(), ..NodeUsers::default() };
     let refused = users.take_refused(&mut body);
     if refused.is_empty() {
         return forward::handle(request);

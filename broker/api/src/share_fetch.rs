@@ -23,7 +23,7 @@ use ringlog_wire::api::share_fetch::{
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame, header};
 
-use super::{Outcome, PARTITIONS_MAX, Reply, ReplyTo, Request, World};
+use super::{MetadataCache, Outcome, PARTITIONS_MAX, Reply, ReplyTo, Request};
 use crate::guard::{Guard, message_of};
 
 /// The most acknowledge types in one request. Each can become a range that takes 24 bytes.
@@ -118,7 +118,7 @@ pub struct ShareResult {
 ///
 /// # Errors
 /// The reply, or the end of the connection for a request that is malformed or too large.
-pub fn parse(world: &World, request: &Request<'_>) -> Result<ShareRequest, Outcome> {
+pub fn parse(metadata: &MetadataCache, request: &Request<'_>) -> Result<ShareRequest, Outcome> {
     let is_fetch = *request.api == share_fetch::API;
     let version = request.version;
     let body = if is_fetch {
@@ -130,10 +130,11 @@ pub fn parse(world: &World, request: &Request<'_>) -> Result<ShareRequest, Outco
     if is_too_large(&body) {
         return Err(Outcome::too_many_partitions(request.api));
     }
-    check(world, request, &body)
+    check(metadata, request, &body)
         .map_err(|(code, message)| Outcome::Reply(refuse(request.reply_to(), code, message)))?;
     let at_least_0 = |number: i32| usize::try_from(number).unwrap_or(0);
-    let bytes_left = at_least_0(body.max_bytes).min(world.config.defaults.fetch_max_bytes as usize);
+    let bytes_left =
+        at_least_0(body.max_bytes).min(metadata.config.defaults.fetch_max_bytes as usize);
     let is_exact = body.share_acquire_mode == share_fetch::ACQUIRE_RECORD_LIMIT;
     // As in Kafka, a fetch with a strict limit ignores the batch size.
     let range_records =
@@ -182,13 +183,17 @@ fn is_too_large(body: &ShareFetchRequest) -> bool {
 }
 
 /// The checks of the whole request, in Kafka's order.
-fn check(world: &World, request: &Request<'_>, body: &ShareFetchRequest) -> Result<(), Refusal> {
+fn check(
+    metadata: &MetadataCache,
+    request: &Request<'_>,
+    body: &ShareFetchRequest,
+) -> Result<(), Refusal> {
     let invalid = |why| Err((ErrorCode::InvalidRequest, why));
-    if !world.image.has_share_groups() {
+    if !metadata.image.has_share_groups() {
         return Err((ErrorCode::UnsupportedVersion, "The feature share.version is disabled."));
     }
     let Some(group) = &body.group_id else { return invalid("The group id is null.") };
-    let allowed = world.policy().guard(request).check(Operation::Read, Resource::group(group));
+    let allowed = metadata.policy().guard(request).check(Operation::Read, Resource::group(group));
     allowed.map_err(|code| (code, message_of(code)))?;
     let member = body.member_id.as_deref().unwrap_or_default();
     let limits = [body.max_bytes, body.min_bytes, body.max_records, body.max_wait_ms];
@@ -274,15 +279,15 @@ fn acknowledgements(
 /// # Errors
 /// UNKNOWN_TOPIC_ID, TOPIC_AUTHORIZATION_FAILED or UNKNOWN_TOPIC_OR_PARTITION.
 pub fn shard_of(
-    world: &World,
+    metadata: &MetadataCache,
     guard: &Guard<'_>,
     topic_partition: TopicPartition,
 ) -> Result<ShardId, ErrorCode> {
-    let topic = world.topics.with_id(topic_partition.topic).ok_or(ErrorCode::UnknownTopicId)?;
+    let topic = metadata.topics.with_id(topic_partition.topic).ok_or(ErrorCode::UnknownTopicId)?;
     guard.check(Operation::Read, Resource::topic(&topic.name.name))?;
     match topic.place(topic_partition.index).ok_or(ErrorCode::UnknownTopicOrPartition)? {
         Place::OtherShard(shard) => Ok(shard),
-        _ => Ok(world.shard),
+        _ => Ok(metadata.shard),
     }
 }
 
@@ -306,22 +311,28 @@ impl ShareResult {
     }
 
     /// The partition's leader and its epoch, if an error says that the client's metadata is old.
-    fn leader(&self, world: &World) -> Option<(i32, i32)> {
-        let hint =
-            |code| world.leader_hint(self.topic_partition.topic, self.topic_partition.index, code);
+    fn leader(&self, metadata: &MetadataCache) -> Option<(i32, i32)> {
+        let hint = |code| {
+            metadata.leader_hint(self.topic_partition.topic, self.topic_partition.index, code)
+        };
         hint(self.error).or_else(|| hint(self.acknowledge_error().0))
     }
 }
 
 /// The reply with these results, which are in the order of their partitions. `lock_ms` is how long
 /// records stay locked. The records are spliced in and not copied.
-pub fn reply(to: ReplyTo, world: &World, lock_ms: i32, results: &[ShareResult]) -> Reply<Slice> {
-    let leaders: Vec<_> = results.iter().filter_map(|it| Some(it.leader(world)?.0)).collect();
-    let endpoints = world.endpoints(&leaders, to.listener);
+pub fn reply(
+    to: ReplyTo,
+    metadata: &MetadataCache,
+    lock_ms: i32,
+    results: &[ShareResult],
+) -> Reply<Slice> {
+    let leaders: Vec<_> = results.iter().filter_map(|it| Some(it.leader(metadata)?.0)).collect();
+    let endpoints = metadata.endpoints(&leaders, to.listener);
     let topics: Vec<_> =
         results.chunk_by(|a, b| a.topic_partition.topic == b.topic_partition.topic).collect();
     if *to.api != share_fetch::API {
-        return to.answer(&acknowledged(world, lock_ms, &topics, endpoints));
+        return to.answer(&acknowledged(metadata, lock_ms, &topics, endpoints));
     }
     let mut out = Vec::with_capacity(256);
     let mut splices = Vec::new();
@@ -343,7 +354,7 @@ pub fn reply(to: ReplyTo, world: &World, lock_ms: i32, results: &[ShareResult]) 
                 error_message: None,
                 acknowledge_error_code,
                 acknowledge_error_message,
-                current_leader: result.leader(world),
+                current_leader: result.leader(metadata),
                 acquired_records: &acquired.collect::<Vec<_>>(),
             };
             let hole = writer.partition(&partition, result.slices.iter().map(|it| it.len()).sum());
@@ -360,14 +371,14 @@ pub fn reply(to: ReplyTo, world: &World, lock_ms: i32, results: &[ShareResult]) 
 }
 
 fn acknowledged(
-    world: &World,
+    metadata: &MetadataCache,
     lock_ms: i32,
     topics: &[&[ShareResult]],
     node_endpoints: Vec<NodeEndpoint>,
 ) -> ShareAcknowledgeResponse {
     let partition = |result: &ShareResult| {
         let (error_code, message) = result.acknowledge_error();
-        let (leader_id, leader_epoch) = result.leader(world).unwrap_or((-1, -1));
+        let (leader_id, leader_epoch) = result.leader(metadata).unwrap_or((-1, -1));
         share_acknowledge::PartitionData {
             partition_index: result.topic_partition.index,
             error_code,

@@ -55,8 +55,8 @@ fn check_group(view: &View<'_>, operation: Operation, id: &str) -> Result<(), St
 
 /// The id and the partition count of a topic that the client may read.
 fn readable(view: &View<'_>, name: &str) -> Result<(Uuid, i32), ErrorCode> {
-    let world = view.open(Read, Resource::topic(name))?;
-    let topic = world.image.topic_named(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let metadata = view.open(Read, Resource::topic(name))?;
+    let topic = metadata.image.topic_named(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     Ok((topic.id, topic.partitions.len() as i32))
 }
 

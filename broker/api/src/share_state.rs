@@ -27,7 +27,7 @@ use ringlog_wire::api::{
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{Outcome, PARTITIONS_MAX, Request, World, denied};
+use super::{MetadataCache, Outcome, PARTITIONS_MAX, Request, denied};
 use crate::guard::message_of;
 use crate::outcome::{CoordinatorAnswers, CoordinatorCall, Weight};
 
@@ -246,7 +246,7 @@ fn has_repeats(partitions: &[(Uuid, i32)]) -> bool {
 }
 
 /// Answers a request of API `A`.
-pub fn handle<A: StateApi>(world: &World, request: &Request<'_>) -> Outcome {
+pub fn handle<A: StateApi>(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     let (group, entries) = match parse::<A>(request) {
         Ok(parsed) => parsed,
         Err(outcome) => return outcome,
@@ -265,7 +265,7 @@ pub fn handle<A: StateApi>(world: &World, request: &Request<'_>) -> Outcome {
     let group: Arc<str> = group.into();
     let subrequest = |(topic, partition, asked)| {
         let key = ShareKey { group: Arc::clone(&group), topic, partition };
-        let of = world.coordinator_of(Kind::Shares, &key).or(Err(ErrorCode::NotCoordinator));
+        let of = metadata.coordinator_of(Kind::Shares, &key).or(Err(ErrorCode::NotCoordinator));
         (of, CoordinatorRequest::Share(key, asked))
     };
     let subrequests = entries.into_iter().map(subrequest).collect();

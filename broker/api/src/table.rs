@@ -15,8 +15,8 @@ use self::Forwarding::{AfterChecks, Always, Never};
 use self::Function::{Plain, Stateless, Viewing};
 use self::Handler::{Fetch, Produce, Share};
 use super::{
-    Outcome, Request, View, World, acls, add_offsets_to_txn, add_partitions_to_txn, alter_configs,
-    alter_replica_log_dirs, api_versions, client_quotas, consumer_group_describe,
+    MetadataCache, Outcome, Request, View, acls, add_offsets_to_txn, add_partitions_to_txn,
+    alter_configs, alter_replica_log_dirs, api_versions, client_quotas, consumer_group_describe,
     consumer_group_heartbeat, delegation_tokens, delete_groups, delete_records, denied,
     describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers,
     describe_share_group_offsets, describe_topic_partitions, describe_transactions, end_txn,
@@ -54,7 +54,7 @@ pub enum Handler {
 #[derive(Clone, Copy, Debug)]
 pub enum Function {
     /// A function of the request and of the shard's view of the cluster.
-    Plain(fn(&World, &Request<'_>) -> Outcome),
+    Plain(fn(&MetadataCache, &Request<'_>) -> Outcome),
     /// A function of the request alone.
     Stateless(fn(&Request<'_>) -> Outcome),
     /// A function of the request and of what its client may see.
@@ -63,11 +63,11 @@ pub enum Function {
 
 impl Function {
     /// Runs the handler.
-    pub fn run(self, world: &World, request: &Request<'_>) -> Outcome {
+    pub fn run(self, metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
         match self {
-            Plain(handle) => handle(world, request),
+            Plain(handle) => handle(metadata, request),
             Stateless(handle) => handle(request),
-            Viewing(handle) => handle(&View::new(world, request), request),
+            Viewing(handle) => handle(&View::new(metadata, request), request),
         }
     }
 }
@@ -134,8 +134,8 @@ pub struct Row {
 /// body closes the connection.
 macro_rules! decoded {
     ($handle:path) => {
-        |world, request| match Message::read(request.version, request.body) {
-            Ok(body) => $handle(world, request, body),
+        |metadata, request| match Message::read(request.version, request.body) {
+            Ok(body) => $handle(metadata, request, body),
             Err(error) => Outcome::malformed(request.api, error),
         }
     };
@@ -147,7 +147,7 @@ const fn cluster(operations: &'static [Operation], refuse: Refuse) -> Right {
 }
 
 /// A row of an API that brokers serve. The build fails if the right is left to a handler that could
-/// reach the world without a check.
+/// reach the metadata cache without a check.
 const fn served(api: &'static Api, right: Right, handler: Handler) -> Row {
     let is_function = matches!(handler, Handler::Function(_));
     assert!(is_function || !matches!(right, Screened(..)), "only a function gets a screened body");
@@ -532,12 +532,12 @@ fn served_by(listener: ListenerKind) -> impl Iterator<Item = &'static Api> {
     TABLE.iter().filter(move |row| row.is_served_by(listener)).map(|row| row.api)
 }
 
-fn answer_api_versions(world: &World, request: &Request<'_>) -> Outcome {
+fn answer_api_versions(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     // A broker's client id is `ringlog-NODE-PURPOSE`.
     let node_id = request.client_id.and_then(|id| id.strip_prefix("ringlog-")?.split_once('-'));
     let is_ringlog = node_id.is_some_and(|(node_id, _)| node_id.parse::<i32>().is_ok());
-    let link = (is_ringlog && world.config.cluster.pushes).then_some(LINK.api);
-    api_versions::handle(world, request, served_by(ListenerKind::Broker).chain(link))
+    let link = (is_ringlog && metadata.config.cluster.pushes).then_some(LINK.api);
+    api_versions::handle(metadata, request, served_by(ListenerKind::Broker).chain(link))
 }
 
 fn answer_controller_versions(call: &mut Call<'_>, request: &Request<'_>) -> Handled {

@@ -1,8 +1,8 @@
 //! The broker as one client may see it.
 //!
 //! A handler whose request names topics, groups or transactional ids gets a [`View`] in place of
-//! the [`World`]. Whatever a view returns about these needs an operation or checks Describe itself,
-//! so a handler that asks for no right has nothing to work on.
+//! the [`MetadataCache`]. Whatever a view returns about these needs an operation or checks Describe
+//! itself, so a handler that asks for no right has nothing to work on.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -18,44 +18,44 @@ use ringlog_wire::records::DelegationTokenRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::guard::Guard;
+use crate::metadata_cache::MetadataCache;
 use crate::request::Request;
-use crate::world::World;
 
-/// The [`World`], behind the rights of one client.
+/// The [`MetadataCache`], behind the rights of one client.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
-    world: &'a World,
+    metadata: &'a MetadataCache,
     /// The client's rights.
     pub guard: Guard<'a>,
 }
 
-/// A topic that the client may describe, with the world in which to look up its replicas.
-pub type Visible<'a> = (&'a World, &'a Arc<TopicImage>);
+/// A topic that the client may describe, with the metadata cache in which to look up its replicas.
+pub type Visible<'a> = (&'a MetadataCache, &'a Arc<TopicImage>);
 
 impl<'a> View<'a> {
     /// The view of the client of `request`.
-    pub fn new(world: &'a World, request: &Request<'a>) -> View<'a> {
-        View { world, guard: world.policy().guard(request) }
+    pub fn new(metadata: &'a MetadataCache, request: &Request<'a>) -> View<'a> {
+        View { metadata, guard: metadata.policy().guard(request) }
     }
 
     /// The configuration.
     pub fn config(&self) -> &'a Config {
-        &self.world.config
+        &self.metadata.config
     }
 
     /// Whether the broker is stopping.
     pub fn is_stopping(&self) -> bool {
-        self.world.stopping
+        self.metadata.stopping
     }
 
     /// The cluster's id.
     pub fn cluster_id(&self) -> &'a str {
-        &self.world.image.cluster_id
+        &self.metadata.image.cluster_id
     }
 
     /// A feature's finalized level, which is 0 if it is off.
     pub fn feature_level(&self, name: &str) -> i16 {
-        self.world.image.feature_level(name)
+        self.metadata.image.feature_level(name)
     }
 
     /// Whether this broker serves the consumer group protocol (KIP-848).
@@ -66,23 +66,23 @@ impl<'a> View<'a> {
 
     /// Whether this broker serves share groups (KIP-932).
     pub fn has_share_groups(&self) -> bool {
-        self.world.image.has_share_groups()
+        self.metadata.image.has_share_groups()
     }
 
     /// Whether this broker serves streams groups (KIP-1071).
     pub fn has_streams_groups(&self) -> bool {
-        self.world.image.has_streams_groups()
+        self.metadata.image.has_streams_groups()
             && self.config().defaults.allows_group_protocol("streams")
     }
 
-    /// As [`World::brokers`].
+    /// As [`MetadataCache::brokers`].
     pub fn brokers(&self, listener: ListenerId) -> Vec<NodeEndpoint> {
-        self.world.brokers(listener)
+        self.metadata.brokers(listener)
     }
 
-    /// As [`World::controller_id`].
+    /// As [`MetadataCache::controller_id`].
     pub fn controller_id(&self, listener: ListenerId) -> i32 {
-        self.world.controller_id(listener)
+        self.metadata.controller_id(listener)
     }
 
     /// Demands a right. Use the result only to act on that resource.
@@ -93,15 +93,15 @@ impl<'a> View<'a> {
         &self,
         operation: Operation,
         resource: Resource<'_>,
-    ) -> Result<&'a World, ErrorCode> {
-        self.guard.check(operation, resource).map(|()| self.world)
+    ) -> Result<&'a MetadataCache, ErrorCode> {
+        self.guard.check(operation, resource).map(|()| self.metadata)
     }
 
     /// The delegation tokens that the client, whose principal is `who`, may see with their secrets.
     pub fn tokens(&self, who: &Principal) -> impl Iterator<Item = &'a DelegationTokenRecord> {
         let guard = self.guard;
         let who = who.to_string();
-        self.world.image.security.tokens().filter(move |token| {
+        self.metadata.image.security.tokens().filter(move |token| {
             let id = Resource { kind: ResourceKind::DelegationToken, name: &token.token_id };
             let owner = Resource { kind: ResourceKind::User, name: &token.owner };
             tokens::holders(token).any(|holder| *holder == who)
@@ -121,8 +121,8 @@ impl<'a> View<'a> {
     /// # Errors
     /// The client may not describe the name. That comes first, so it learns nothing of the topic.
     pub fn topic(&self, name: &str) -> Result<Option<Visible<'a>>, ErrorCode> {
-        let world = self.open(Operation::Describe, Resource::topic(name))?;
-        Ok(world.image.topic_named(name).map(|topic| (world, topic)))
+        let metadata = self.open(Operation::Describe, Resource::topic(name))?;
+        Ok(metadata.image.topic_named(name).map(|topic| (metadata, topic)))
     }
 
     /// The topic with this id.
@@ -130,13 +130,13 @@ impl<'a> View<'a> {
     /// # Errors
     /// UNKNOWN_TOPIC_ID for every client, or the client lacks the right on the topic's name.
     pub fn topic_with_id(&self, operation: Operation, id: Uuid) -> Result<Visible<'a>, ErrorCode> {
-        let topic = self.world.image.topic(id).ok_or(ErrorCode::UnknownTopicId)?;
+        let topic = self.metadata.image.topic(id).ok_or(ErrorCode::UnknownTopicId)?;
         Ok((self.open(operation, Resource::topic(&topic.name))?, topic))
     }
 
     /// Whether the client may describe a name that no topic has.
     pub fn is_missing(&self, name: &str) -> bool {
-        self.world.image.topic_named(name).is_none() && self.may_describe(name)
+        self.metadata.image.topic_named(name).is_none() && self.may_describe(name)
     }
 
     /// Whether a list for this client may name the topic.
@@ -147,16 +147,16 @@ impl<'a> View<'a> {
     /// Like [`View::may_describe`], for a topic of which only the id is at hand.
     pub fn may_describe_id(&self, id: Uuid) -> bool {
         !self.guard.is_on()
-            || self.world.image.topic(id).is_some_and(|it| self.may_describe(&it.name))
+            || self.metadata.image.topic(id).is_some_and(|it| self.may_describe(&it.name))
     }
 
     /// The topics that the client may describe, ascending by name from `first`.
     pub fn topics_from(self, first: &'a str) -> impl Iterator<Item = Visible<'a>> {
-        let world = self.world;
+        let metadata = self.metadata;
         let from = (Bound::Included(first), Bound::Unbounded);
-        let ids = world.image.topic_ids.range::<str, _>(from);
+        let ids = metadata.image.topic_ids.range::<str, _>(from);
         let visible = ids.filter(move |(name, _)| self.may_describe(name));
-        visible.filter_map(move |(_, id)| Some((world, world.image.topic(*id)?)))
+        visible.filter_map(move |(_, id)| Some((metadata, metadata.image.topic(*id)?)))
     }
 
     /// Takes the topics on which the client lacks a right out of a request for a coordinator, and
@@ -187,7 +187,7 @@ impl<'a> View<'a> {
     /// The partition of the coordinators' topic that a group id or transactional id belongs to.
     ///
     /// # Errors
-    /// The client lacks the right on that id, or as [`World::coordinator_of`].
+    /// The client lacks the right on that id, or as [`MetadataCache::coordinator_of`].
     pub fn coordinator_of(
         &self,
         operation: Operation,
@@ -199,36 +199,38 @@ impl<'a> View<'a> {
 
     /// Whether the topic of this kind of coordinator exists.
     pub fn has_coordinators(&self, kind: Kind) -> bool {
-        self.world.topics.named(kind.topic()).is_some()
+        self.metadata.topics.named(kind.topic()).is_some()
     }
 
     /// The partitions of the coordinators' topic that this broker leads.
     pub(crate) fn own_coordinators(&self, kind: Kind) -> Vec<TopicPartition> {
-        let partitions = self.world.topics.named(kind.topic()).into_iter().flat_map(|topic| {
+        let partitions = self.metadata.topics.named(kind.topic()).into_iter().flat_map(|topic| {
             let indexes = 0..topic.places.len() as i32;
             indexes.map(|index| TopicPartition { topic: topic.name.id, index })
         });
         partitions
-            .filter(|topic_partition| self.world.role(*topic_partition) == Role::Leader)
+            .filter(|topic_partition| self.metadata.role(*topic_partition) == Role::Leader)
             .collect()
     }
 
-    /// Makes a function of the world from a function of this client's view, for a response that is
-    /// built later. That view has the ACLs of the later time.
+    /// Makes a function of the metadata cache from a function of this client's view, for a response
+    /// that is built later. That view has the ACLs of the later time.
     pub fn later<A, R, F: FnOnce(&View<'_>, A) -> R>(
         &self,
         request: &Request<'_>,
         respond: F,
-    ) -> impl FnOnce(&World, A) -> R + use<A, R, F> {
+    ) -> impl FnOnce(&MetadataCache, A) -> R + use<A, R, F> {
         let api = request.api;
         let subject = self.guard.subject();
-        move |world, answers| {
+        move |metadata, answers| {
             let nobody = ringlog_metadata::access::Principal::ANONYMOUS;
             let guard = match &subject {
-                Some(Subject { principal, host }) => world.policy().guard_of(api, principal, *host),
-                None => world.policy().guard_of(api, &nobody, [0; 4].into()).lifted(),
+                Some(Subject { principal, host }) => {
+                    metadata.policy().guard_of(api, principal, *host)
+                }
+                None => metadata.policy().guard_of(api, &nobody, [0; 4].into()).lifted(),
             };
-            respond(&View { world, guard }, answers)
+            respond(&View { metadata, guard }, answers)
         }
     }
 }

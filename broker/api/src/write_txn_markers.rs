@@ -14,16 +14,20 @@ use ringlog_wire::api::write_txn_markers::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World, denied};
+use super::{MetadataCache, Outcome, Request, denied};
 use crate::partitions::{MarkerSource, Operations, Results, WriteMarker};
 
 /// Answers a WriteTxnMarkers request.
-pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest) -> Outcome {
+pub fn handle(
+    metadata: &MetadataCache,
+    request: &Request<'_>,
+    body: WriteTxnMarkersRequest,
+) -> Outcome {
     let is_broker =
-        world.policy().guard(request).allows(Operation::ClusterAction, Resource::CLUSTER);
+        metadata.policy().guard(request).allows(Operation::ClusterAction, Resource::CLUSTER);
     // The markers of an Apache coordinator look like those of Kafka's tools.
     let has_unnamed_senders =
-        world.image.brokers.values().any(|it| !has_marker_sender(&it.features));
+        metadata.image.brokers.values().any(|it| !has_marker_sender(&it.features));
     let mut subrequests = Operations::new();
     for ending in &body.markers {
         let marker = Marker {
@@ -41,7 +45,7 @@ pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest
         let subrequest = WriteMarker { marker, version, source };
         for topic in &ending.topics {
             for index in &topic.partition_indexes {
-                subrequests.push(world.placed(&topic.name, *index), subrequest);
+                subrequests.push(metadata.placed(&topic.name, *index), subrequest);
             }
         }
     }

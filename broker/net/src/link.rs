@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_api::World;
+use ringlog_api::MetadataCache;
 use ringlog_metrics::quorum::LinkTraffic;
 use ringlog_shard::{CloseReason, ConnId, Core};
 use ringlog_wire::api::Api;
@@ -66,8 +66,8 @@ impl Destination {
     }
 
     /// The broker `id`, unless it is fenced or unknown.
-    pub fn broker(world: &World, id: i32) -> Option<Destination> {
-        Some(Destination::node(world.address_of(id)?, &world.image.cluster_id, id))
+    pub fn broker(metadata: &MetadataCache, id: i32) -> Option<Destination> {
+        Some(Destination::node(metadata.address_of(id)?, &metadata.image.cluster_id, id))
     }
 }
 

@@ -48,7 +48,7 @@ impl Clients {
         let frame_max = self.frame_bytes_max(cx, conn);
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         session.active_ms = cx.core.steady_ms();
-        if session.closing || cx.world.stopping {
+        if session.closing || cx.metadata.stopping {
             return;
         }
         if session.stalled.is_some() {
@@ -323,7 +323,7 @@ impl Clients {
 
     /// Lets `conn` go on, if what it waited for is there.
     pub fn unstall(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) {
-        if cx.world.stopping {
+        if cx.metadata.stopping {
             return;
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return };
@@ -341,7 +341,7 @@ impl Clients {
     /// ends the turn.
     pub fn rotate(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
         self.rotation.begin();
-        while !cx.world.stopping
+        while !cx.metadata.stopping
             && let Some(conn) = self.rotation.next_turn()
         {
             if let Some(session) = self.sessions.get_mut(&conn) {
@@ -360,7 +360,7 @@ impl Clients {
 
     /// Gives each waiting connection a turn, as long as what it needs is there.
     pub fn resume_lines(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
-        if self.lines.by_need.is_empty() || cx.world.stopping {
+        if self.lines.by_need.is_empty() || cx.metadata.stopping {
             return;
         }
         for need in Vec::from_iter(self.lines.by_need.keys().copied()) {

@@ -69,7 +69,7 @@ impl Clients {
     /// Resumes connections that were paused by the input budget.
     pub fn resume_inputs(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
         let budget = budget(cx);
-        while !cx.world.stopping
+        while !cx.metadata.stopping
             && let Some(conn) = self.input.admit_next(
                 cx.core.now(),
                 &mut self.sessions,

@@ -88,12 +88,12 @@ impl Clients {
         let opening = Opening::parse(prefix.version, body).ok()??;
         let Opening { index, length, records_bytes, is_only, .. } = opening;
         let topic = match prefix.version {
-            13.. => cx.world.topics.with_id(opening.topic_id),
-            _ => cx.world.topics.named(opening.topic_name),
+            13.. => cx.metadata.topics.with_id(opening.topic_id),
+            _ => cx.metadata.topics.named(opening.topic_name),
         }?;
         let session = self.sessions.get(&conn)?;
         let guard =
-            cx.world.policy().guard_of(&produce::API, &session.principal, session.peer.ip());
+            cx.metadata.policy().guard_of(&produce::API, &session.principal, session.peer.ip());
         if !guard.allows(Operation::Write, Resource::topic(&topic.name.name)) {
             return None;
         }

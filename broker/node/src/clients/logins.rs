@@ -125,8 +125,8 @@ impl Clients {
         let mut context = LoginContext {
             now_ms: cx.core.steady_ms(),
             wall_ms: cx.core.wall_ms(),
-            security: &cx.world.image.security,
-            cluster_id: &cx.world.image.cluster_id,
+            security: &cx.metadata.image.security,
+            cluster_id: &cx.metadata.image.cluster_id,
             token_keys: &mut self.logins.token_keys,
             random: random_uuid,
         };

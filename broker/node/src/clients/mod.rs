@@ -79,7 +79,7 @@ impl Clients {
     ) -> bool {
         // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        let entered = if cx.world.stopping {
+        let entered = if cx.metadata.stopping {
             Err(Refused::Stopping)
         } else {
             cx.shared.connections.enter(peer.ip())
@@ -105,7 +105,7 @@ impl Clients {
     /// Serves a connection from another thread of this process. It counts as one of the first
     /// listener, but has no TLS and no login, and the limits on connections do not apply to it.
     pub fn adopt(&mut self, cx: &mut Context<'_>, pipe: Pipe) {
-        if !self.is_ready || cx.world.stopping {
+        if !self.is_ready || cx.metadata.stopping {
             return;
         }
         let listener = ListenerId(0);
@@ -127,7 +127,7 @@ impl Clients {
         let has_waited = session.stalled.take().is_some();
         if !self.is_ready {
             self.stall(cx, conn, Stall::Start);
-        } else if has_waited && !cx.world.stopping {
+        } else if has_waited && !cx.metadata.stopping {
             cx.core.resume(conn);
         }
     }
@@ -234,7 +234,7 @@ impl Clients {
         self.review_output(cx);
         self.close_idle_connections(cx);
         self.close_slow_writers(cx);
-        if cx.world.shard == ShardId::FIRST {
+        if cx.metadata.shard == ShardId::FIRST {
             cx.shared.buckets().sweep(cx.core.steady_ms());
         }
     }

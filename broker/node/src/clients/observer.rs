@@ -71,7 +71,7 @@ impl Observer {
     /// The errors since the last call that are the broker's fault, in any order.
     fn new_errors(&mut self, cx: &Context<'_>) -> Vec<Failing> {
         let before = std::mem::replace(&mut self.errors, cx.counters.errors.clone());
-        let has_topic = |kind: Kind| cx.world.topics.named(kind.topic()).is_some();
+        let has_topic = |kind: Kind| cx.metadata.topics.named(kind.topic()).is_some();
         let risen = self.errors.iter().filter(|(error, count)| before.get(error) != Some(count));
         let failing = risen.filter_map(|(&(key, code), _)| {
             let watched = Watched::find(key).filter(|it| it.is_brokers_fault(code, has_topic))?;

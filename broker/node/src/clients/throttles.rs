@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::fetch::Grant;
 use ringlog_api::table::{Forwarding, ListenerKind};
-use ringlog_api::{Reply, Request, World, table};
+use ringlog_api::{MetadataCache, Reply, Request, table};
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::{Operation, Principal, Resource};
 use ringlog_metadata::broker_config::CREATION_RATE;
@@ -102,7 +102,7 @@ impl Throttles {
     /// Takes the quotas of the shard's metadata. A throttled connection whose own quotas have
     /// changed goes on at once.
     pub fn follow_metadata(&mut self, cx: &Context<'_>) {
-        let quotas = &cx.world.image.quotas;
+        let quotas = &cx.metadata.image.quotas;
         if self.quotas.as_ref().map_or(quotas.is_empty(), |known| Arc::ptr_eq(known, quotas)) {
             return;
         }
@@ -143,7 +143,7 @@ impl Throttles {
             record(limit, 0).ok_or(Refused::AddressRate)?;
         }
         let mut wait_ms = 0;
-        for limit in creation_limits(cx.world, listener) {
+        for limit in creation_limits(cx.metadata, listener) {
             wait_ms = record(limit, ADMISSION_WAIT_MS_MAX).ok_or(Refused::Rate)?.max(wait_ms);
         }
         if let Some(throttle) = Throttle::of(Quota::Connections, wait_ms) {
@@ -176,7 +176,7 @@ impl Throttles {
         let meter = &mut metered.meter;
         let now_ms = cx.core.steady_ms();
         let is_limited = !meter.is_unlimited() || is_forwarded(request.api);
-        if !is_limited || is_exempt(cx.world, request) {
+        if !is_limited || is_exempt(cx.metadata, request) {
             return None;
         }
         let (throttle, grant) = match *request.api {
@@ -307,12 +307,12 @@ impl Throttles {
 
 /// The limits that [`CREATION_RATE`] puts on a listener: its own, and the broker's. As in Kafka,
 /// the broker's limit spares the inter-broker listener, unless that is the only one.
-fn creation_limits(world: &World, listener: ListenerId) -> impl Iterator<Item = Limit> {
-    let name = world.config.listener(listener).name.to_lowercase();
+fn creation_limits(metadata: &MetadataCache, listener: ListenerId) -> impl Iterator<Item = Limit> {
+    let name = metadata.config.listener(listener).name.to_lowercase();
     let own = format!("listener.name.{name}.{CREATION_RATE}");
-    let is_spared = is_inter_broker(world, listener) && world.config.listeners.len() > 1;
+    let is_spared = is_inter_broker(metadata, listener) && metadata.config.listeners.len() > 1;
     let limit = |setting: &str| {
-        let rate: i32 = world.config_sources().broker_value(setting)?.trim().parse().ok()?;
+        let rate: i32 = metadata.config_sources().broker_value(setting)?.trim().parse().ok()?;
         // With a rate of 0, Kafka still accepts one connection per second.
         let entity = Entity::new([(setting, None)]);
         (rate < i32::MAX).then(|| Limit::new(Quota::Connections, entity, rate.max(1).into()))
@@ -320,8 +320,8 @@ fn creation_limits(world: &World, listener: ListenerId) -> impl Iterator<Item = 
     [limit(&own), limit(CREATION_RATE).filter(|_| !is_spared)].into_iter().flatten()
 }
 
-fn is_inter_broker(world: &World, listener: ListenerId) -> bool {
-    world.config.listener(listener).name == world.config.cluster.listener
+fn is_inter_broker(metadata: &MetadataCache, listener: ListenerId) -> bool {
+    metadata.config.listener(listener).name == metadata.config.cluster.listener
 }
 
 /// Whether the size of a response counts against the quota on fetched bytes.
@@ -344,21 +344,21 @@ fn is_unacknowledged(request: &Request<'_>) -> bool {
 }
 
 /// Whether no quota applies to a request, because it precedes a login or comes from a broker.
-fn is_exempt(world: &World, request: &Request<'_>) -> bool {
+fn is_exempt(metadata: &MetadataCache, request: &Request<'_>) -> bool {
     // Ringlog calls itself `ringlog-NODE-PURPOSE`, and Apache's replica fetchers `broker-NODE-…`.
     let is_named_as_broker = || {
         let mut words = request.client_id.unwrap_or_default().split('-');
         matches!(words.next(), Some("ringlog" | "broker"))
             && words.next().and_then(|id| id.parse::<i32>().ok()).is_some_and(|id| {
-                id != world.config.node_id && world.image.brokers.contains_key(&id)
+                id != metadata.config.node_id && metadata.image.brokers.contains_key(&id)
             })
-            && is_inter_broker(world, request.listener)
+            && is_inter_broker(metadata, request.listener)
     };
     let claims_to_be_broker = match *request.api {
         // Unauthenticated clients must not use up a quota that all clients need to log in.
         api::api_versions::API
             if *request.principal == Principal::ANONYMOUS
-                && world.config.logins.of(request.listener).is_some() =>
+                && metadata.config.logins.of(request.listener).is_some() =>
         {
             return true;
         }
@@ -368,7 +368,7 @@ fn is_exempt(world: &World, request: &Request<'_>) -> bool {
         // consumer does. The client id must not count here, because any consumer can set it.
         api::fetch::API => {
             api::fetch::RequestView::parse(request.version, request.body).is_ok_and(|view| {
-                view.replica_id() >= 0 || view.cluster_id() == Some(&*world.image.cluster_id)
+                view.replica_id() >= 0 || view.cluster_id() == Some(&*metadata.image.cluster_id)
             })
         }
         api::api_versions::API
@@ -378,5 +378,5 @@ fn is_exempt(world: &World, request: &Request<'_>) -> bool {
         _ => false,
     };
     claims_to_be_broker
-        && world.policy().guard(request).allows(Operation::ClusterAction, Resource::CLUSTER)
+        && metadata.policy().guard(request).allows(Operation::ClusterAction, Resource::CLUSTER)
 }

@@ -82,7 +82,7 @@ pub fn limit_indexes(cx: &mut Context<'_>) {
     evict_indexes(cx, None);
     // Active segments leave a quarter of the budget to the closed ones that consumers read.
     let allowed = cx.account.limit(Use::Indexes) / 4 * 3;
-    if cx.logs.index_bytes <= allowed || cx.world.stopping {
+    if cx.logs.index_bytes <= allowed || cx.metadata.stopping {
         return;
     }
     let size =

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringlog_api::pieces::PIECE;
-use ringlog_api::{Reply, ReplyTo, World};
+use ringlog_api::{MetadataCache, Reply, ReplyTo};
 use ringlog_coordinators::{CoordinatorRequest, TypedRequest, txn};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::scheduler::{Class, Ticket};
@@ -60,7 +60,7 @@ pub const TICK: Duration = Duration::from_secs(1);
 pub struct Common {
     shared: Arc<Shared>,
     account: Account,
-    world: World,
+    metadata: MetadataCache,
     logs: Logs,
     disk: DiskState,
     downloads: Cache<Slice>,
@@ -86,7 +86,7 @@ impl Common {
             account,
             downloads: Cache::new(limits),
             outbox: Outbox::new(config.shards),
-            world: World {
+            metadata: MetadataCache {
                 config,
                 shard,
                 image,
@@ -111,7 +111,7 @@ impl Common {
             core,
             shared: &self.shared,
             account: &self.account,
-            world: &mut self.world,
+            metadata: &mut self.metadata,
             logs: &mut self.logs,
             disk: &mut self.disk,
             downloads: &mut self.downloads,
@@ -132,7 +132,7 @@ pub struct Context<'a> {
     /// The account of this shard's memory.
     pub account: &'a Account,
     /// Metadata, and where partitions are.
-    pub world: &'a mut World,
+    pub metadata: &'a mut MetadataCache,
     /// This shard's open logs.
     pub logs: &'a mut Logs,
     /// The disk scheduler, open files and disk operations in flight.
@@ -180,7 +180,7 @@ impl<'a> Context<'a> {
 
     /// Answers a client's request with the response that it builds from `answers`.
     pub fn respond<A>(&mut self, client: Responder<A>, answers: A) {
-        self.reply(client.to, (client.respond)(self.world, answers));
+        self.reply(client.to, (client.respond)(self.metadata, answers));
     }
 
     /// Closes the connection of a client that broke the protocol or a limit, and logs why.
@@ -259,8 +259,8 @@ impl<'a> Context<'a> {
     /// Sends a verification to the transaction's coordinator, on this broker or another.
     pub fn verify_transaction(&mut self, verification: Verification) {
         let topic_partition =
-            self.world.coordinator_of(Kind::Transactions, &verification.transactional_id);
-        if let Some(broker) = topic_partition.ok().and_then(|it| self.world.remote_leader(it)) {
+            self.metadata.coordinator_of(Kind::Transactions, &verification.transactional_id);
+        if let Some(broker) = topic_partition.ok().and_then(|it| self.metadata.remote_leader(it)) {
             return self.emit(Event::SendVerification(broker, verification));
         }
         let Verification { caller, transactional_id, producer, partitions, add } = verification;
@@ -290,9 +290,9 @@ impl<'a> Context<'a> {
         topic_partition: Result<TopicPartition, ErrorCode>,
         subrequest: CoordinatorRequest,
     ) {
-        let shard = match topic_partition.ok().and_then(|it| self.world.place(it)) {
+        let shard = match topic_partition.ok().and_then(|it| self.metadata.place(it)) {
             Some(Place::OtherShard(shard)) => shard,
-            _ => self.world.shard,
+            _ => self.metadata.shard,
         };
         let message = match topic_partition {
             Ok(topic_partition) => Message::Coordinate { caller, topic_partition, subrequest },
@@ -370,7 +370,7 @@ impl<'a> Context<'a> {
         {
             return &mut replica.counts;
         }
-        if self.world.topics.with_id(topic).is_some() {
+        if self.metadata.topics.with_id(topic).is_some() {
             self.counters.apart.entry(topic).or_default()
         } else {
             &mut self.counters.gone

@@ -39,7 +39,7 @@ pub(super) const RELOAD_MS: i64 = 30_000;
 impl Coordinators {
     /// Continues the paused loads, and begins the scheduled ones. Call it once in each turn.
     pub fn continue_loads(&mut self, cx: &mut Context<'_>) {
-        if cx.world.stopping {
+        if cx.metadata.stopping {
             return;
         }
         while self.replayed_bytes < LOAD_BYTES
@@ -246,7 +246,7 @@ impl Coordinators {
         coordinator.reader = None;
         // The last step looks at the whole state once more.
         self.replayed_bytes += coordinator.machine.bytes();
-        let epoch = cx.world.leader_epoch(topic_partition.topic, topic_partition.index);
+        let epoch = cx.metadata.leader_epoch(topic_partition.topic, topic_partition.index);
         self.decide(cx, log_key, |machine, context| machine.loaded(context, epoch));
     }
 
@@ -258,7 +258,7 @@ impl Coordinators {
         let due = self.unread.extract_if(.., |(again_ms, _)| *again_ms <= now_ms);
         let due: Vec<_> = due.map(|(_, log_key)| log_key).collect();
         for log_key in due {
-            if !cx.world.stopping && !self.by_log.contains_key(&log_key) {
+            if !cx.metadata.stopping && !self.by_log.contains_key(&log_key) {
                 self.schedule_load(log_key);
             }
         }

@@ -354,8 +354,8 @@ impl Coordinators {
 
     /// The key of the log of a partition's coordinator. The coordinator may still be loading.
     fn find(&self, cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
-        match cx.world.place(topic_partition) {
-            _ if cx.world.stopping => Err(ErrorCode::NotCoordinator),
+        match cx.metadata.place(topic_partition) {
+            _ if cx.metadata.stopping => Err(ErrorCode::NotCoordinator),
             Some(Place::Leader(log_key)) if self.by_log.contains_key(&log_key) => Ok(log_key),
             Some(Place::Leader(_)) => Err(ErrorCode::NotCoordinator),
             Some(Place::Opening) => Err(ErrorCode::CoordinatorLoadInProgress),
@@ -369,7 +369,7 @@ impl Coordinators {
     /// The topics as coordinators see them.
     fn topics<'a>(&self, cx: &'a Context<'_>) -> ImageView<'a> {
         ImageView {
-            metadata: cx.world.config_sources(),
+            metadata: cx.metadata.config_sources(),
             version: self.topics_version,
             created_version: self.topics_created_version,
         }
@@ -414,9 +414,11 @@ impl Coordinators {
                 .min(it.partition.log.config().segment_bytes as usize)
         });
         coordinator.machine.limit_batches(batch_bytes.min(BATCH_BYTES_MAX / 2));
-        let sources = cx.world.config_sources();
+        let sources = cx.metadata.config_sources();
         let kind = coordinator.machine.kind();
-        coordinator.machine.suspend_expiration(cx.world.holds.suspends_expiration(sources, kind));
+        coordinator
+            .machine
+            .suspend_expiration(cx.metadata.holds.suspends_expiration(sources, kind));
         let machine = &mut coordinator.machine;
         let step = || (event(machine, context), machine.next_deadline_ms());
         let (decision, deadline) = match contain(step) {

@@ -42,7 +42,7 @@ impl Coordinators {
     ) {
         let group::TxnCommit { ref request, version } = commit;
         let producer = (request.producer_id, request.producer_epoch);
-        let claim = cx.world.claim(&request.transactional_id);
+        let claim = cx.metadata.claim(&request.transactional_id);
         let begun = cx
             .logs
             .get_mut(log_key)
@@ -59,7 +59,7 @@ impl Coordinators {
             }
         };
         let transactional_id = request.transactional_id.clone();
-        let partition = cx.world.offsets_partition_of(&request.group_id);
+        let partition = cx.metadata.offsets_partition_of(&request.group_id);
         let partitions = vec![(Kind::Groups.topic().to_string(), partition)];
         let waiting = Verification { log_key, ticket, commit, producer, guard };
         let caller = CoordinatorCaller::OffsetCommit(self.verifying.insert(waiting));

@@ -34,7 +34,7 @@ impl Coordinators {
             "The coordinators of shard {} use {percent} % of their {} MiB of memory. The largest \
              part, {} MiB, belongs to {} {largest}. At 100 %, all new groups and ids are \
              refused. {remedy}, or raise --memory.",
-            cx.world.shard,
+            cx.metadata.shard,
             cx.account.limit(Use::Coordinators) >> 20,
             held.bytes.div_ceil(1 << 20),
             held.count,

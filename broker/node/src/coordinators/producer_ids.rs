@@ -68,7 +68,7 @@ impl ProducerIdPool {
         let is_low = self.next_block.is_empty() && self.block.end - self.block.start < IDS_LEFT_MIN;
         if is_low && self.requested_ms.is_none() {
             self.requested_ms = Some(cx.core.steady_ms());
-            cx.shared.cluster.post(MembershipMessage::WantProducerIds(cx.world.shard));
+            cx.shared.cluster.post(MembershipMessage::WantProducerIds(cx.metadata.shard));
         }
     }
 

@@ -72,7 +72,7 @@ fn is_retriable(cx: &Context<'_>, key: &ShareKey, code: ErrorCode) -> bool {
         | ErrorCode::NotCoordinator => true,
         // The coordinator's metadata may lag behind this shard's.
         ErrorCode::UnknownTopicOrPartition => {
-            cx.world.image.partition(key.topic, key.partition).is_some()
+            cx.metadata.image.partition(key.topic, key.partition).is_some()
         }
         _ => false,
     }
@@ -103,11 +103,11 @@ impl ShareStateCalls {
         let key = key.clone();
         let request = request.clone();
         let expires_at = *expires_at;
-        let topic_partition = cx.world.coordinator_of(Kind::Shares, &key);
+        let topic_partition = cx.metadata.coordinator_of(Kind::Shares, &key);
         if topic_partition.is_err() {
             self.create_topic(cx);
         }
-        match topic_partition.ok().and_then(|it| cx.world.remote_leader(it)) {
+        match topic_partition.ok().and_then(|it| cx.metadata.remote_leader(it)) {
             Some(broker) => {
                 let expires_at = if is_ordered(&request) {
                     expires_at.min(cx.core.now() + ORDERED_WAIT)
@@ -133,7 +133,7 @@ impl ShareStateCalls {
         let Some(pending) = self.calls.get_mut(call) else { return };
         if let Err(StateError { code, message }) = &result
             && is_retriable(cx, &pending.key, *code)
-            && !cx.world.stopping
+            && !cx.metadata.stopping
         {
             let again_at = cx.core.now() + backoff(pending.failures);
             if again_at < pending.expires_at {
@@ -190,7 +190,7 @@ impl ShareStateCalls {
             Creation::PausedUntil(until) if cx.core.now() < until => return,
             _ => self.creation = Creation::InFlight,
         }
-        let wrapped = forward::for_broker(topic_of(&cx.world.config, Kind::Shares));
+        let wrapped = forward::for_broker(topic_of(&cx.metadata.config, Kind::Shares));
         cx.emit(Event::CreateShareStateTopic(Box::new(wrapped)));
     }
 

@@ -167,7 +167,7 @@ impl ShareOffsetCalls {
                 call.charge.set(call.charge.bytes() + count * ENTRY_BYTES);
                 call.entries += entries;
                 for (entry, &TopicPartition { topic, index: partition }) in all.iter().enumerate() {
-                    if cx.world.image.partition(topic, partition).is_none() {
+                    if cx.metadata.image.partition(topic, partition).is_none() {
                         continue;
                     }
                     call.outstanding += 1;
@@ -246,7 +246,7 @@ impl Call {
             offsets.filter(|it| it.lag.is_err()).map(|it| it.partition).collect();
         let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
         for TopicPartition { topic, index } in wanted {
-            let image = &cx.world.image;
+            let image = &cx.metadata.image;
             if let Some((known, partition)) = image.topic(topic).zip(image.partition(topic, index))
                 && partition.leader >= 0
             {

@@ -79,7 +79,7 @@ impl Coordinators {
         let Some(coordinator) = self.by_log.get(&log_key).filter(|it| it.is_serving()) else {
             return;
         };
-        if cx.world.stopping || !self.is_stalled(cx, log_key) {
+        if cx.metadata.stopping || !self.is_stalled(cx, log_key) {
             return;
         }
         let unreplicated = coordinator.unreplicated;

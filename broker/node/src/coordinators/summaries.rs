@@ -42,7 +42,7 @@ impl Coordinators {
 
     /// The groups that follow `after`. A coordinator that is still loading is left out.
     pub fn page_of_groups(&self, cx: &mut Context<'_>, after: Option<&GroupCursor>) -> GroupPage {
-        let image = cx.world.image.clone();
+        let image = cx.metadata.image.clone();
         let placement = cx.shared.cluster.placement.clone();
         let mut page = GroupPage { groups: Vec::new(), next: None, image, placement };
         let mut entries = 0;

@@ -45,7 +45,7 @@ impl SpaceMonitor {
             cx.disk.dirs[self.dir].deleted_files.hurry();
         }
         settle(cx, self.dir);
-        if cx.world.shard == ShardId::FIRST {
+        if cx.metadata.shard == ShardId::FIRST {
             self.report(cx, is_full);
             self.measure(cx, is_full);
         }
@@ -68,7 +68,7 @@ impl SpaceMonitor {
     }
 
     fn measure(&mut self, cx: &mut Context<'_>, may_resume: bool) {
-        if cx.world.stopping || self.is_measuring {
+        if cx.metadata.stopping || self.is_measuring {
             return;
         }
         self.is_measuring = true;

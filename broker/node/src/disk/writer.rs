@@ -113,7 +113,8 @@ impl DiskWriter {
     ) -> bool {
         let Some(replica) = cx.logs.get_mut(log_key) else { return false };
         // A busy log would never be quiet enough to be moved. Its closing writes the rest.
-        if replica.is_switching() && !replica.partition.log.needs_journal() && !cx.world.stopping {
+        if replica.is_switching() && !replica.partition.log.needs_journal() && !cx.metadata.stopping
+        {
             return false;
         }
         // A deleted log leaves once it is quiet, and need not write its backlog first.
@@ -283,7 +284,7 @@ impl DiskWriter {
         result: Result<Option<SegmentFile>, DiskError>,
     ) {
         let error = result.as_ref().err().map(|error| error.kind);
-        if error == Some(DiskErrorKind::NoDescriptors) && !cx.world.stopping {
+        if error == Some(DiskErrorKind::NoDescriptors) && !cx.metadata.stopping {
             cx.refused(Lack::Descriptors, Fault::Broker, &"the files of its partitions");
             self.retries.push((dir, token, job));
             return;

@@ -209,7 +209,7 @@ impl Files {
         self.writing = true;
         self.in_write = std::mem::take(&mut self.waiting);
         // A shard may have reported a topic before it learned of its deletion.
-        ends.retain(|topic_partition, _| cx.world.role(*topic_partition) != Role::NoReplica);
+        ends.retain(|topic_partition, _| cx.metadata.role(*topic_partition) != Role::NoReplica);
         let dirs = Arc::clone(&cx.shared.dirs);
         let dir = self.dir;
         let ends: Vec<_> = {
@@ -281,7 +281,7 @@ impl Files {
         let since_ms = *self.failing_since_ms.get_or_insert(now_ms);
         let had_deletions = std::mem::take(&mut self.writes_deletions);
         // Only if there is another broker can a stop make the partitions usable again.
-        let has_peers = cx.world.image.brokers.len() > 1;
+        let has_peers = cx.metadata.image.brokers.len() > 1;
         if has_peers && had_deletions && !dir.is_down() && now_ms - since_ms > BLOCKED_MS_MAX {
             cx.shared.cluster.post(MembershipMessage::Fail(format!(
                 "the checkpoint files cannot be written, so metadata cannot be applied: {error}"

@@ -104,7 +104,7 @@ impl LogCleaner {
             "Compaction falls behind on shard {}: {} MiB are not compacted, with the largest part \
              in {}. Check the load on the disk, log.cleaner.io.max.bytes.per.second and \
              log.cleaner.dedupe.buffer.size, or spread the writes over more shards and disks.",
-            cx.world.shard.index(),
+            cx.metadata.shard.index(),
             self.backlog(cx).bytes >> 20,
             dirtiest.partition.log.dir().display(),
         ))
@@ -212,7 +212,7 @@ impl LogCleaner {
     fn report_smaller_map(&mut self, cx: &Context<'_>, map_bytes: usize) {
         const NAME: &str = "log.cleaner.dedupe.buffer.size";
         let wanted_bytes = settings(cx).limits.map_bytes;
-        if let Some(value) = cx.world.config_sources().broker_value(NAME)
+        if let Some(value) = cx.metadata.config_sources().broker_value(NAME)
             && map_bytes < wanted_bytes
             && self.reported_map_size.replace(value.into()).as_deref() != Some(value)
         {
@@ -353,14 +353,17 @@ impl LogCleaner {
 }
 
 fn settings(cx: &Context<'_>) -> CleanerSettings {
-    CleanerSettings::of(cx.world.config_sources(), cx.shared.cleaning_shards.load(Relaxed).max(1))
+    CleanerSettings::of(
+        cx.metadata.config_sources(),
+        cx.shared.cleaning_shards.load(Relaxed).max(1),
+    )
 }
 
 /// Whether every assigned replica is in sync, and so has all records below the high watermark. Only
 /// then may tombstones and markers go: a replica that never got them would keep the deleted or
 /// aborted records, and serve them when it leads.
 fn is_fully_replicated(cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
-    let partition = cx.world.image.partition(topic_partition.topic, topic_partition.index);
+    let partition = cx.metadata.image.partition(topic_partition.topic, topic_partition.index);
     partition.is_some_and(|it| it.replicas.iter().all(|replica| it.isr.contains(replica)))
 }
 
@@ -374,7 +377,7 @@ fn is_compacted(cx: &Context<'_>, log_key: LogKey) -> bool {
             && !replica.is_switching()
             && !cx.log_dir(log_key).is_down()
             && replica.partition.requested_truncation().is_none()
-            && !cx.world.stopping
+            && !cx.metadata.stopping
     })
 }
 

@@ -34,7 +34,7 @@ pub fn give_up(cx: &mut Context<'_>, log_key: LogKey, offsets: Range<i64>) {
 pub fn other_replicas(cx: &Context<'_>, log_key: LogKey) -> Vec<i32> {
     let topic_partition = cx.logs.get(log_key).map(|replica| replica.topic_partition);
     let partition = topic_partition.and_then(|topic_partition| {
-        cx.world.image.partition(topic_partition.topic, topic_partition.index)
+        cx.metadata.image.partition(topic_partition.topic, topic_partition.index)
     });
     let replicas = partition.iter().flat_map(|partition| &partition.replicas);
     replicas.copied().filter(|id| *id != cx.shared.config.node_id).collect()

@@ -102,18 +102,18 @@ impl Lifecycle {
         cause: Cause,
     ) {
         self.outages.went_offline(cx, topic_partition, cause, &"the replica has no log directory");
-        cx.world.set_place(topic_partition, Place::Failed);
+        cx.metadata.set_place(topic_partition, Place::Failed);
     }
 
     /// Chooses a directory for a new replica, and has its log created.
     fn create(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
         let Some(dir) =
-            cx.shared.dirs.choose(topic_partition, cx.world.shard, cx.world.config_sources())
+            cx.shared.dirs.choose(topic_partition, cx.metadata.shard, cx.metadata.config_sources())
         else {
             self.unplaced.insert(topic_partition);
             return self.leave_homeless(cx, topic_partition, Cause::NoDirectory);
         };
-        cx.world.set_place(topic_partition, Place::Opening);
+        cx.metadata.set_place(topic_partition, Place::Opening);
         self.closed[dir].create(topic_partition);
         self.open_next(cx, dir);
     }
@@ -122,11 +122,11 @@ impl Lifecycle {
     /// gets its role, and a replica that has left this node is deleted. A log that is being opened
     /// gets its role once it is open.
     pub fn apply_role(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
-        match cx.world.place(topic_partition) {
-            Some(Place::NoReplica) if cx.world.role(topic_partition) != Role::NoReplica => {
+        match cx.metadata.place(topic_partition) {
+            Some(Place::NoReplica) if cx.metadata.role(topic_partition) != Role::NoReplica => {
                 self.create(cx, topic_partition)
             }
-            Some(place) if cx.world.role(topic_partition) == Role::NoReplica => {
+            Some(place) if cx.metadata.role(topic_partition) == Role::NoReplica => {
                 self.drop_replica(cx, topic_partition, place)
             }
             Some(Place::Leader(log_key) | Place::Follower(log_key)) => lead_or_follow(cx, log_key),
@@ -159,14 +159,14 @@ impl Lifecycle {
         let is_damaged =
             report.lost_below_recovery_point || is_synced && log.end_offset() < high_watermark;
         // The settings may have changed while the log was being opened.
-        let (rules, config) = cx.world.settings_of(&name.name);
+        let (rules, config) = cx.metadata.settings_of(&name.name);
         let mut partition = Partition::new(name, topic_partition.index, rules, log, high_watermark);
         partition.log.reconfigure(config);
         partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
         if let Some(leader) = self.closed[dir].leader(topic_partition) {
             cx.make_room_for_records(leader.unwritten_bytes());
             let now_ms = cx.core.wall_ms();
-            let epoch = cx.world.leader_epoch(topic_partition.topic, topic_partition.index);
+            let epoch = cx.metadata.leader_epoch(topic_partition.topic, topic_partition.index);
             partition.restore_pushed(now_ms, &mut PoolMemory(cx.core.pool()), leader, epoch)?;
         }
         if let Some(leader) = self.closed[dir].forget(topic_partition) {
@@ -195,7 +195,7 @@ impl Lifecycle {
         hint: RecoveryHint,
         opened: Opened,
     ) {
-        let Some(topic) = cx.world.topics.with_id(topic_partition.topic) else {
+        let Some(topic) = cx.metadata.topics.with_id(topic_partition.topic) else {
             return drop(self.closed[dir].forget(topic_partition));
         };
         let name = Arc::clone(&topic.name);
@@ -221,7 +221,7 @@ impl Lifecycle {
             }
         };
         self.closed[dir].fail(topic_partition, hint, retry_ms);
-        cx.world.set_place(topic_partition, Place::Failed);
+        cx.metadata.set_place(topic_partition, Place::Failed);
     }
 
     /// Gives the helper threads of a directory the next logs to open.
@@ -229,7 +229,7 @@ impl Lifecycle {
         while let Some(topic_partition) = self.closed[dir].next_queued() {
             let closed = &mut self.closed[dir];
             let Some(name) =
-                cx.world.topics.with_id(topic_partition.topic).map(|it| Arc::clone(&it.name))
+                cx.metadata.topics.with_id(topic_partition.topic).map(|it| Arc::clone(&it.name))
             else {
                 // Its topic was deleted meanwhile.
                 closed.forget(topic_partition);
@@ -340,7 +340,7 @@ impl Lifecycle {
             }
             _ if log.needs_journal() => {}
             _ if replica.deleted => self.remove_log(cx, log_key),
-            _ if log.is_failed() || cx.world.stopping => {}
+            _ if log.is_failed() || cx.metadata.stopping => {}
             Some(truncation) => self.truncate(cx, log_key, truncation),
             None if replica.is_switching() => self.begin_switch(cx, log_key),
             None => {}
@@ -396,7 +396,7 @@ impl Lifecycle {
     /// Once a second: repeats what has failed, and looks after the moves.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.reopen_failed_logs(cx);
-        if !cx.world.stopping {
+        if !cx.metadata.stopping {
             for topic_partition in std::mem::take(&mut self.unplaced) {
                 self.create(cx, topic_partition);
             }
@@ -418,7 +418,7 @@ impl Lifecycle {
             let Some(replica) = cx.logs.get_mut(log_key).filter(|it| due(it)) else { continue };
             if !replica.partition.log.needs_journal() {
                 self.reopen(cx, log_key);
-            } else if !cx.world.stopping {
+            } else if !cx.metadata.stopping {
                 replica.is_being_rescued = true;
                 let rescue = replica.partition.log.rescue();
                 let dir = replica.dir;
@@ -429,7 +429,7 @@ impl Lifecycle {
         }
         for dir in DirIndex::all(self.closed.len()) {
             let exists = |topic_partition: TopicPartition| {
-                cx.world.topics.with_id(topic_partition.topic).is_some()
+                cx.metadata.topics.with_id(topic_partition.topic).is_some()
             };
             self.closed[dir].retry(cx.core.steady_ms(), exists);
             self.open_next(cx, dir);
@@ -456,7 +456,7 @@ impl Lifecycle {
         replica.is_being_rescued = false;
         let Some(flush) = flush else { return };
         replica.partition.log.rescued(flush);
-        if flush.is_ok() && replica.partition.may_reopen() && !cx.world.stopping {
+        if flush.is_ok() && replica.partition.may_reopen() && !cx.metadata.stopping {
             let dir = replica.dir;
             self.reopen(cx, log_key);
             self.open_next(cx, dir);
@@ -465,7 +465,7 @@ impl Lifecycle {
 
     /// Handles a topic's deletion. Each of its logs is removed once it has no operation in flight.
     pub fn drop_topic(&mut self, cx: &mut Context<'_>, id: Uuid) {
-        let Some(topic) = cx.world.topics.remove(id) else { return };
+        let Some(topic) = cx.metadata.topics.remove(id) else { return };
         for dir in &mut cx.disk.dirs {
             dir.fences.forget(id);
         }
@@ -491,7 +491,7 @@ impl Lifecycle {
         place: Place,
     ) {
         let topic =
-            cx.world.topics.with_id(topic_partition.topic).map(|topic| Arc::clone(&topic.name));
+            cx.metadata.topics.with_id(topic_partition.topic).map(|topic| Arc::clone(&topic.name));
         let Some(topic) = topic else { return };
         if matches!(place, Place::OtherShard(_) | Place::NoReplica) {
             return;
@@ -500,7 +500,7 @@ impl Lifecycle {
             self.closed[dir].forget_replica(topic_partition);
             self.drop_log(cx, dir, topic_partition, &topic, place, ErrorCode::NotLeaderOrFollower);
         }
-        cx.world.set_place(topic_partition, Place::NoReplica);
+        cx.metadata.set_place(topic_partition, Place::NoReplica);
     }
 
     /// Forgets where a replica is that leaves this node, and returns its directory if it has one.
@@ -566,7 +566,7 @@ impl Lifecycle {
     /// Partitions of this shard without an open log: the directory is not clean with them, unless
     /// they were left closed in a clean state.
     pub fn unopened_logs(&self, cx: &Context<'_>) -> Vec<ClosedLog> {
-        let topics = cx.world.topics.ids().filter_map(|id| cx.world.topics.with_id(id));
+        let topics = cx.metadata.topics.ids().filter_map(|id| cx.metadata.topics.with_id(id));
         let unopened = topics.flat_map(|topic| {
             let places = topic.places.iter().zip(0..);
             let unopened =
@@ -589,7 +589,7 @@ impl Lifecycle {
     /// reported.
     pub fn take_unreported(&mut self, cx: &Context<'_>) -> Vec<(TopicPartition, PartitionEnd)> {
         let end = |(topic_partition, hint): (TopicPartition, _)| {
-            let topic = cx.world.topics.with_id(topic_partition.topic)?;
+            let topic = cx.metadata.topics.with_id(topic_partition.topic)?;
             Some((
                 topic_partition,
                 PartitionEnd::unopened(&topic.name.name, topic_partition.index, hint),
@@ -634,10 +634,10 @@ fn opening(
 ) -> impl FnOnce(&LogDir) -> Opened + use<> {
     // If a replica that has lost records became leader, the others would truncate their copies.
     let is_checked = !cx.shared.config.is_single_node();
-    let partition = cx.world.image.partition(topic_partition.topic, topic_partition.index);
+    let partition = cx.metadata.image.partition(topic_partition.topic, topic_partition.index);
     let has_copies = partition.is_some_and(|it| it.replicas.len() > 1);
     let name = Arc::clone(name);
-    let (_, config) = cx.world.settings_of(&name.name);
+    let (_, config) = cx.metadata.settings_of(&name.name);
     move |log_dir| {
         // A new replica has promised nothing, and has no files to check.
         if has_copies && expected > 0 {
@@ -686,7 +686,7 @@ fn take_out(cx: &mut Context<'_>, log_key: LogKey, code: ErrorCode) -> Option<Lo
     cx.counters.apart.entry(replica.topic_partition.topic).or_default().add(&replica.counts);
     cx.emit(Event::Advanced(log_key, advanced));
     cx.shared.dirs.homes().set_closed(replica.topic_partition, replica.partition.extent());
-    cx.world.set_place(replica.topic_partition, Place::Opening);
+    cx.metadata.set_place(replica.topic_partition, Place::Opening);
     Some(replica)
 }
 
@@ -696,7 +696,7 @@ fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
     let Some(replica) = cx.logs.get_mut(log_key) else { return };
     let topic_partition = replica.topic_partition;
     let partition = &mut replica.partition;
-    let Some(metadata) = cx.world.image.partition(topic_partition.topic, topic_partition.index)
+    let Some(metadata) = cx.metadata.image.partition(topic_partition.topic, topic_partition.index)
     else {
         return;
     };
@@ -717,8 +717,8 @@ fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
     }
     let is_tiered = partition.tier.is_some();
     // A leader that resumes with a reopened log has lost its coordinator.
-    let is_new = has_changed || cx.world.place(topic_partition) != Some(Place::Leader(log_key));
-    cx.world.set_place(
+    let is_new = has_changed || cx.metadata.place(topic_partition) != Some(Place::Leader(log_key));
+    cx.metadata.set_place(
         topic_partition,
         if leads { Place::Leader(log_key) } else { Place::Follower(log_key) },
     );

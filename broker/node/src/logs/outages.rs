@@ -48,7 +48,7 @@ impl Outages {
     }
 
     fn dir_of(&self, cx: &Context<'_>, topic_partition: TopicPartition) -> Option<String> {
-        cx.world
+        cx.metadata
             .topics
             .with_id(topic_partition.topic)
             .map(|topic| partition_dir(&topic.name.name, topic_partition.index))
@@ -65,10 +65,10 @@ impl Outages {
         let Some(partition) = self.dir_of(cx, topic_partition) else { return };
         self.partitions.insert(topic_partition, cx.core.now());
         let is_news = self.is_news(cause, cx.core.now());
-        if cx.world.offline.cause(topic_partition.topic, topic_partition.index) == Some(cause) {
+        if cx.metadata.offline.cause(topic_partition.topic, topic_partition.index) == Some(cause) {
             return;
         }
-        cx.world.offline.set(topic_partition, Some(cause));
+        cx.metadata.offline.set(topic_partition, Some(cause));
         cx.counters.faults.failures += 1;
         // A cause that affects the whole volume is logged for the first partition only.
         if is_news || cause.may_be_loss() || cause == Cause::BadDirectory {
@@ -79,7 +79,7 @@ impl Outages {
     /// The directories of this shard's offline partitions, with the causes.
     pub fn offline_partitions(&self, cx: &Context<'_>) -> Vec<(Cause, String)> {
         let named = |topic_partition: &TopicPartition| {
-            cx.world
+            cx.metadata
                 .offline
                 .cause(topic_partition.topic, topic_partition.index)
                 .zip(self.dir_of(cx, *topic_partition))
@@ -100,7 +100,7 @@ impl Outages {
             return;
         }
         for (topic_partition, failed_at) in self.partitions.clone() {
-            let is_over = match cx.world.place(topic_partition) {
+            let is_over = match cx.metadata.place(topic_partition) {
                 Some(Place::Leader(log_key) | Place::Follower(log_key)) => {
                     let failure = cx.logs.get(log_key).and_then(|it| it.partition.log.failure());
                     if let Some(&failure) = failure {
@@ -120,11 +120,11 @@ impl Outages {
             };
             if is_over {
                 self.partitions.remove(&topic_partition);
-                cx.world.offline.set(topic_partition, None);
+                cx.metadata.offline.set(topic_partition, None);
             }
         }
         if self.partitions.is_empty() {
-            tracing::info!(shard = cx.world.shard.0, "writing has resumed");
+            tracing::info!(shard = cx.metadata.shard.0, "writing has resumed");
         }
     }
 }

@@ -46,7 +46,7 @@ impl Pulse {
             }
         });
         cx.shared.cluster.post(MembershipMessage::Pulse {
-            shard: cx.world.shard,
+            shard: cx.metadata.shard,
             thread: Thread::current(),
             writes: writes.collect(),
         });
@@ -66,10 +66,10 @@ fn resign_where_replaced(cx: &mut Context<'_>) {
             image.partition(topic_partition.topic, topic_partition.index).is_some_and(|it| {
                 it.leader_epoch > partition.leader_epoch && it.leader != cx.shared.config.node_id
             });
-        if is_replaced && cx.world.place(topic_partition) == Some(Place::Leader(log_key)) {
+        if is_replaced && cx.metadata.place(topic_partition) == Some(Place::Leader(log_key)) {
             let mut advanced = Advanced::default();
             partition.fail(ErrorCode::NotLeaderOrFollower, &mut advanced);
-            cx.world.set_place(topic_partition, Place::Follower(log_key));
+            cx.metadata.set_place(topic_partition, Place::Follower(log_key));
             cx.emit(Event::Resigned(log_key));
             cx.emit(Event::Advanced(log_key, advanced));
         }

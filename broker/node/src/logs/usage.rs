@@ -29,7 +29,7 @@ pub struct UsageMeter {
 impl UsageMeter {
     /// Once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        if !balance::is_active(&cx.world.image) {
+        if !balance::is_active(&cx.metadata.image) {
             *self = UsageMeter::default();
             return;
         }
@@ -50,7 +50,8 @@ impl UsageMeter {
             let replica = cx.logs.get(log_key)?;
             let before = self.bytes_in.get(&log_key).copied().unwrap_or(0);
             let written = replica.counts.bytes_in.saturating_sub(before);
-            let is_wanted = cx.world.place(replica.topic_partition) == Some(Place::Leader(log_key))
+            let is_wanted = cx.metadata.place(replica.topic_partition)
+                == Some(Place::Leader(log_key))
                 || is_being_added(cx, replica.topic_partition);
             is_wanted.then(|| PartitionUsage {
                 topic_id: replica.topic_partition.topic,
@@ -60,12 +61,12 @@ impl UsageMeter {
             })
         };
         let partitions = cx.logs.keys().filter_map(usage).collect();
-        cx.shared.cluster.post(MembershipMessage::Usage { shard: cx.world.shard, partitions });
+        cx.shared.cluster.post(MembershipMessage::Usage { shard: cx.metadata.shard, partitions });
     }
 }
 
 fn is_being_added(cx: &Context<'_>, of: TopicPartition) -> bool {
-    let assigned = cx.world.image.partition(of.topic, of.index);
+    let assigned = cx.metadata.image.partition(of.topic, of.index);
     assigned.is_some_and(|it| it.adding.contains(&cx.shared.config.node_id))
 }
 
@@ -75,7 +76,7 @@ fn redirect_copy(cx: &Context<'_>) {
     let dirs = &cx.shared.dirs;
     let rooms = Vec::from_iter(dirs.open.iter().map(|it| it.room(FREE_SHARE_WANTED)));
     let usable = DirIndex::enumerate(&dirs.open)
-        .filter(|(_, it)| it.takes_logs() && !is_cordoned(cx.world.config_sources(), &it.path));
+        .filter(|(_, it)| it.takes_logs() && !is_cordoned(cx.metadata.config_sources(), &it.path));
     let Some((room, target)) = usable.map(|(dir, _)| (rooms[dir], dir)).max() else { return };
     if room == 0 || !rooms.contains(&0) {
         return;

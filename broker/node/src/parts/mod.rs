@@ -150,11 +150,12 @@ impl Parts {
         }
         let to = request.reply_to();
         let mut decompressed = 0;
-        let admitted = row.right.admit(&cx.world.policy().guard(request), &cx.world.image, request);
+        let admitted =
+            row.right.admit(&cx.metadata.policy().guard(request), &cx.metadata.image, request);
         match (admitted, row.handler()) {
             (Err(refusal), _) => self.carry_out(cx, to, refusal),
             (Ok(Some(Screened { body, complete })), Handler::Function(handler)) => {
-                let outcome = handler.run(cx.world, &Request { body: &body, ..*request });
+                let outcome = handler.run(cx.metadata, &Request { body: &body, ..*request });
                 self.carry_out(cx, to, right::completed(outcome, complete));
             }
             (Ok(_), Handler::Produce) => match api::produce::parse(request) {
@@ -165,13 +166,13 @@ impl Parts {
                 Ok(view) => self.fetches.begin(cx, request, &view, grant),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            (Ok(_), Handler::Share) => match api::share_fetch::parse(cx.world, request) {
+            (Ok(_), Handler::Share) => match api::share_fetch::parse(cx.metadata, request) {
                 Ok(parsed) => self.shares.begin(cx, request, parsed, grant),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
             (Ok(_), Handler::Link) => self.replication.links.report(cx, request),
             (Ok(None), Handler::Function(handler)) => {
-                self.carry_out(cx, to, handler.run(cx.world, request))
+                self.carry_out(cx, to, handler.run(cx.metadata, request))
             }
         }
         self.deliver_events(cx);
@@ -264,7 +265,7 @@ impl Parts {
             self.deliver_events(cx);
             self.publisher.report(cx, &self.lifecycle, &self.checkpoints);
             if let Some(message) = cx.outbox.local.pop_front() {
-                self.message(cx, cx.world.shard, message);
+                self.message(cx, cx.metadata.shard, message);
             } else if let Some(log_key) = cx.logs.next_dirty() {
                 self.commit_log(cx, log_key);
             } else if self.disk.journals.write(cx) {
@@ -447,7 +448,7 @@ impl Parts {
                     let whom = format_args!("a client's {} request", to.api.name);
                     cx.refused(Lack::ControllerQueue, Fault::Client, &whom);
                 }
-                self.carry_out(cx, to, after(cx.world, envelope, result));
+                self.carry_out(cx, to, after(cx.metadata, envelope, result));
             }
             Some(Forwarder::AutoCreation { names, .. }) => {
                 if result == Err(Failure::Backlog) {
@@ -484,7 +485,8 @@ impl Parts {
         self.tier.upkeep.follow(cx, delta);
         self.shares.metadata_changed();
         self.fetches.logs_changed(cx);
-        if cx.world.config.authorizer.is_some() && !Arc::ptr_eq(&delta.old.acls, &delta.new.acls) {
+        if cx.metadata.config.authorizer.is_some() && !Arc::ptr_eq(&delta.old.acls, &delta.new.acls)
+        {
             self.fetches.rights_changed(cx);
             self.shares.requests.end_fetches(cx);
             self.replication.links.rights_changed(cx);
@@ -621,7 +623,7 @@ impl Parts {
                     self.forward(cx, Forwarder::ShareState, *request)
                 }
                 Event::SendShareState(broker, call) => self.peers.ask_share_state(cx, broker, call),
-                Event::FindEnds(leader, lookup) if leader == cx.world.config.node_id => {
+                Event::FindEnds(leader, lookup) if leader == cx.metadata.config.node_id => {
                     self.offsets.find_ends(cx, lookup)
                 }
                 Event::FindEnds(leader, lookup) => self.peers.find_ends(cx, leader, lookup),
@@ -664,7 +666,7 @@ impl Parts {
             ShareEvent::Read(key, from, read) => partitions.read_done(cx, key, from, read),
             ShareEvent::StartFound(key, found) => partitions.start_found(cx, key, found),
             ShareEvent::DeadLettersDue => post.begin(cx, partitions, &mut self.fetches),
-            ShareEvent::WriteDeadLetters(letters) => match cx.world.remote_leader(letters.to) {
+            ShareEvent::WriteDeadLetters(letters) => match cx.metadata.remote_leader(letters.to) {
                 Some(leader) => self.peers.send_letters(cx, leader, letters),
                 None => self.produces.write_letters(cx, letters),
             },
@@ -752,6 +754,6 @@ impl Parts {
 
 /// Hands a request to the membership thread. [`Parts::forwarding_ended`] gets the response.
 fn send_to_controller(cx: &Context<'_>, key: ForwardKey, wrapped: Wrapped) {
-    let forward = Forward { shard: cx.world.shard, key, wrapped };
+    let forward = Forward { shard: cx.metadata.shard, key, wrapped };
     cx.shared.cluster.post(MembershipMessage::Forward(forward));
 }

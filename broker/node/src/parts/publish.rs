@@ -39,10 +39,10 @@ pub struct Publisher {
 impl Publisher {
     /// At startup, records which shard owns each partition of every topic.
     pub fn start(cx: &mut Context<'_>) {
-        if cx.world.shard == ShardId::FIRST {
-            cx.shared.status.lock().image = Some(Arc::clone(&cx.world.image));
+        if cx.metadata.shard == ShardId::FIRST {
+            cx.shared.status.lock().image = Some(Arc::clone(&cx.metadata.image));
         }
-        for topic in Arc::clone(&cx.world.image).topics.values() {
+        for topic in Arc::clone(&cx.metadata.image).topics.values() {
             add_topic(cx, topic, &BTreeSet::new());
         }
     }
@@ -57,12 +57,13 @@ impl Publisher {
         coordinators: &mut Coordinators,
     ) {
         assert!(!self.is_applying, "one delta is in flight at a time");
-        assert!(Arc::ptr_eq(&cx.world.image, &delta.old), "deltas arrive in order");
+        assert!(Arc::ptr_eq(&cx.metadata.image, &delta.old), "deltas arrive in order");
         let problems = problems_to_log(cx);
-        cx.world.image = Arc::clone(&delta.new);
+        cx.metadata.image = Arc::clone(&delta.new);
         log_new_problems(cx, &problems);
         let gone: Vec<_> = delta.deleted_topics().map(|topic| topic.id).collect();
-        let named = |id: &Uuid| cx.world.topics.with_id(*id).map(|topic| Arc::clone(&topic.name));
+        let named =
+            |id: &Uuid| cx.metadata.topics.with_id(*id).map(|topic| Arc::clone(&topic.name));
         let names: Vec<_> = gone.iter().filter_map(named).collect();
         for id in gone {
             lifecycle.drop_topic(cx, id);
@@ -83,16 +84,16 @@ impl Publisher {
         }
         lifecycle.apply_tiering(cx, delta);
         // These concern the whole process, so one shard does them.
-        if cx.world.shard == ShardId::FIRST {
+        if cx.metadata.shard == ShardId::FIRST {
             if !names.is_empty() || delta.removes_replica_from(cx.shared.config.node_id) {
                 checkpoints.forget_deleted(cx);
             }
-            cx.shared.connections.reconfigure(cx.world.config_sources());
+            cx.shared.connections.reconfigure(cx.metadata.config_sources());
             cx.shared.config.tls.reconfigure(&delta.new, cx.shared.config.node_id);
             for line in &no_effect::warnings(delta) {
                 tracing::warn!("{line}");
             }
-            self.change_log.write(delta, cx.world.config_sources());
+            self.change_log.write(delta, cx.metadata.config_sources());
             record_elections(delta, cx.core.wall_ms(), &cx.shared.status);
             cx.shared.status.lock().image = Some(Arc::clone(&delta.new));
         }
@@ -102,9 +103,9 @@ impl Publisher {
     /// Reconfigures all logs for new holds.
     pub fn apply_holds(cx: &mut Context<'_>, holds: Arc<Holds>) {
         let problems = problems_to_log(cx);
-        cx.world.holds = holds;
+        cx.metadata.holds = holds;
         log_new_problems(cx, &problems);
-        for id in Arc::clone(&cx.world.image).topics.keys() {
+        for id in Arc::clone(&cx.metadata.image).topics.keys() {
             refresh_topic(cx, *id);
         }
     }
@@ -145,7 +146,11 @@ impl Publisher {
 
 /// The problems concern the whole process, so only shard 0 logs them.
 fn problems_to_log(cx: &Context<'_>) -> Vec<String> {
-    if cx.world.shard == ShardId::FIRST { cx.world.configuration_problems() } else { Vec::new() }
+    if cx.metadata.shard == ShardId::FIRST {
+        cx.metadata.configuration_problems()
+    } else {
+        Vec::new()
+    }
 }
 
 fn log_new_problems(cx: &Context<'_>, before: &[String]) {
@@ -159,8 +164,8 @@ fn log_new_problems(cx: &Context<'_>, before: &[String]) {
 fn add_topic(cx: &mut Context<'_>, topic: &TopicImage, changed: &BTreeSet<i32>) {
     let owners = cx.shared.cluster.placement.place(topic, changed, |it| is_saturated(cx, it));
     let name = TopicName { name: (&*topic.name).into(), id: topic.id };
-    let shard = cx.world.shard;
-    let places = &mut cx.world.topics.add(Arc::new(name)).places;
+    let shard = cx.metadata.shard;
+    let places = &mut cx.metadata.topics.add(Arc::new(name)).places;
     let place = |index: usize| match owners[index] {
         owner if owner == shard => Place::NoReplica,
         owner => Place::OtherShard(owner),
@@ -187,7 +192,7 @@ fn refresh_partitions(cx: &mut Context<'_>, delta: &Delta) {
 }
 
 fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
-    let Some(topic) = cx.world.topics.with_id(id).map(Arc::clone) else { return };
+    let Some(topic) = cx.metadata.topics.with_id(id).map(Arc::clone) else { return };
     let log_keys = topic.places.iter().filter_map(|place| match *place {
         Place::Leader(log_key) | Place::Follower(log_key) => Some(log_key),
         _ => None,
@@ -196,7 +201,7 @@ fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
     if log_keys.is_empty() {
         return;
     }
-    let (rules, config) = cx.world.settings_of(&topic.name.name);
+    let (rules, config) = cx.metadata.settings_of(&topic.name.name);
     for log_key in log_keys {
         if let Some(replica) = cx.logs.get_mut(log_key) {
             replica.partition.reconfigure(rules, config.clone());

@@ -50,6 +50,6 @@ impl Call for EndLookup {
             let end = found.get(&(&**name, topic_partition.index)).copied();
             (*topic_partition, end.unwrap_or(Err(ErrorCode::NetworkException)))
         });
-        cx.post(cx.world.shard, Message::EndsFound { request: self.call, ends: ends.collect() });
+        cx.post(cx.metadata.shard, Message::EndsFound { request: self.call, ends: ends.collect() });
     }
 }

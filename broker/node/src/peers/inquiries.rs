@@ -44,12 +44,12 @@ impl Call for Inquiry {
             cx.emit(Event::DescribeListed(ListedInquiry { inquiry: self, listed }));
         } else {
             let findings = response.findings.iter().map(|it| Finding::from_id(*it));
-            cx.post(cx.world.shard, Message::findings(self.caller, findings.collect()));
+            cx.post(cx.metadata.shard, Message::findings(self.caller, findings.collect()));
         }
     }
 
     fn fail(self, cx: &mut Context<'_>) {
-        cx.post(cx.world.shard, Message::findings(self.caller, Vec::new()));
+        cx.post(cx.metadata.shard, Message::findings(self.caller, Vec::new()));
     }
 }
 
@@ -77,6 +77,6 @@ impl Call for ListedInquiry {
                     .map_or(Finding::NoAnswer, |it| Finding::of_description(question, it)),
             }
         });
-        cx.post(cx.world.shard, Message::findings(self.inquiry.caller, findings.collect()));
+        cx.post(cx.metadata.shard, Message::findings(self.inquiry.caller, findings.collect()));
     }
 }

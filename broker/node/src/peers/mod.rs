@@ -69,7 +69,7 @@ impl Peer {
             &mut self.letters.link,
         ];
         for link in links.into_iter().chain(self.share_state.links_mut()) {
-            link.set_destination(cx.core, Destination::broker(cx.world, id));
+            link.set_destination(cx.core, Destination::broker(cx.metadata, id));
         }
     }
 }
@@ -104,7 +104,7 @@ impl Peers {
     /// Brokers have registered, moved or been fenced.
     pub fn brokers_changed(&mut self, cx: &mut Context<'_>) {
         for (id, follower) in &mut self.followers {
-            follower.link.set_destination(cx.core, Destination::broker(cx.world, *id));
+            follower.link.set_destination(cx.core, Destination::broker(cx.metadata, *id));
         }
         for (id, peer) in &mut self.by_id {
             peer.locate(cx, *id);
@@ -116,7 +116,7 @@ impl Peers {
     pub fn follow(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, leader: i32) {
         let follower = self.followers.entry(leader).or_insert_with(|| {
             let mut link = Link::to_broker("fetcher", cx.shared.config.node_id);
-            link.set_destination(cx.core, Destination::broker(cx.world, leader));
+            link.set_destination(cx.core, Destination::broker(cx.metadata, leader));
             Follower::new(link, leader)
         });
         follower.add(topic_partition);

@@ -54,7 +54,7 @@ pub struct StateSender {
 fn answer(cx: &mut Context<'_>, call: StateCallKey, result: Result<StateResult, ErrorCode>) {
     let caller = CoordinatorCaller::ShareState(call);
     let answer = result.map(Answer::Share);
-    cx.post(cx.world.shard, Message::Coordinated { caller, answer });
+    cx.post(cx.metadata.shard, Message::Coordinated { caller, answer });
 }
 
 fn fail(cx: &mut Context<'_>, call: StateCallKey) {
@@ -129,7 +129,7 @@ impl Pool {
             let has_work = is_needed && !self.queued.is_empty();
             if has_work && at == self.channels.len() {
                 let mut link = Link::to_broker("share-state", cx.shared.config.node_id);
-                link.set_destination(cx.core, Destination::broker(cx.world, id));
+                link.set_destination(cx.core, Destination::broker(cx.metadata, id));
                 self.channels.push(Channel { link, sent: BTreeMap::new() });
             }
             let Some(channel) = self.channels.get_mut(at) else { break };

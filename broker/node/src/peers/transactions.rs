@@ -192,7 +192,7 @@ impl Call for RemoteMarker {
             Answered { entry, result }
         });
         cx.post(
-            cx.world.shard,
+            cx.metadata.shard,
             Message::Answers { request: self.call_key, answers: answers.collect() },
         );
     }
@@ -250,6 +250,6 @@ impl Call for Verification {
         });
         let answer =
             Ok(ringlog_coordinators::Answer::Transaction(txn::Response::Verify(codes.collect())));
-        cx.post(cx.world.shard, Message::Coordinated { caller: self.caller, answer });
+        cx.post(cx.metadata.shard, Message::Coordinated { caller: self.caller, answer });
     }
 }

@@ -248,7 +248,8 @@ impl Fetching {
             )
         });
         let topics = by_topic(partitions, |id, partitions| {
-            let name = cx.world.image.topic(id).map(|it| it.name.to_string()).unwrap_or_default();
+            let name =
+                cx.metadata.image.topic(id).map(|it| it.name.to_string()).unwrap_or_default();
             ListOffsetsTopic { name, partitions }
         });
         let replica_id = cx.shared.config.node_id;

@@ -90,11 +90,11 @@ pub fn partition_bytes_max(cx: &Context<'_>) -> i32 {
 
 /// The bytes per second at which this replica may catch up, if it is throttled.
 pub fn throttled_rate(cx: &Context<'_>, topic_partition: TopicPartition) -> Option<i64> {
-    let Some(Place::Follower(log_key)) = cx.world.place(topic_partition) else { return None };
+    let Some(Place::Follower(log_key)) = cx.metadata.place(topic_partition) else { return None };
     let replica = &cx.logs.get(log_key).filter(|it| it.partition.is_catching_up())?.partition;
     let node_id = cx.shared.config.node_id;
     let topic = &replica.topic.name;
-    throttle::rate(&cx.world.image, Side::Follower, node_id, topic, replica.index, node_id)
+    throttle::rate(&cx.metadata.image, Side::Follower, node_id, topic, replica.index, node_id)
 }
 
 impl Followed {
@@ -108,7 +108,9 @@ impl Followed {
         cx: &'a Context<'_>,
         topic_partition: TopicPartition,
     ) -> Option<(LogKey, &'a Partition<LogMemory>)> {
-        let Some(Place::Follower(log_key)) = cx.world.place(topic_partition) else { return None };
+        let Some(Place::Follower(log_key)) = cx.metadata.place(topic_partition) else {
+            return None;
+        };
         let partition = &cx.logs.get(log_key)?.partition;
         (partition.followed() == Some(self.leader)).then_some((log_key, partition))
     }
@@ -133,7 +135,7 @@ impl Followed {
         position: FetchPosition,
     ) -> bool {
         self.replica(cx, topic_partition).is_some_and(|(_, partition)| partition.is_at(position))
-            && !cx.world.stopping
+            && !cx.metadata.stopping
             && !self.schedule.is_delayed(topic_partition)
     }
 
@@ -210,7 +212,7 @@ impl Followed {
     ) {
         let failures = self.schedule.count_failure(topic_partition);
         if failures == FAILURES_LOGGED && cx.log_limiter.allow() {
-            let topic = cx.world.image.topic(topic_partition.topic).map(|it| &*it.name);
+            let topic = cx.metadata.image.topic(topic_partition.topic).map(|it| &*it.name);
             let leader = self.leader;
             tracing::warn!(
                 topic,
@@ -234,7 +236,7 @@ impl Followed {
         let failures = self.schedule.count_failure(topic_partition);
         if [1, FAILURES_LOGGED].contains(&failures) && cx.log_limiter.allow() {
             tracing::warn!(
-                topic = cx.world.image.topic(topic_partition.topic).map(|it| &*it.name),
+                topic = cx.metadata.image.topic(topic_partition.topic).map(|it| &*it.name),
                 partition = topic_partition.index,
                 leader = self.leader,
                 %why,

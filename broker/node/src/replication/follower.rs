@@ -65,7 +65,7 @@ impl Follower {
     /// Sends what is due.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         let cluster = &cx.shared.cluster;
-        let broker_epoch = cluster.broker_epoch().filter(|_| !cx.world.stopping);
+        let broker_epoch = cluster.broker_epoch().filter(|_| !cx.metadata.stopping);
         let has_work = self.has_work(cx.core.now());
         // An open link sends keepalives even if it has no stream.
         let has_work = (has_work || self.receiving.is_some()) && broker_epoch.is_some();

@@ -80,7 +80,7 @@ impl Links {
         };
         let link = self.0.entry(conn.as_u64()).or_insert_with(|| OpenLink {
             conn,
-            subject: cx.world.policy().guard(request).subject(),
+            subject: cx.metadata.policy().guard(request).subject(),
             owners: BTreeSet::new(),
             waiting: Arc::new(()),
             heard_ms: 0,
@@ -94,9 +94,9 @@ impl Links {
         let mut by_owner = BTreeMap::<ShardId, Vec<Entry>>::new();
         for entry in entries {
             let topic_partition: TopicPartition = entry.stream.into();
-            let owner = match cx.world.place(topic_partition) {
+            let owner = match cx.metadata.place(topic_partition) {
                 Some(Place::OtherShard(shard)) => Some(shard),
-                Some(_) => Some(cx.world.shard),
+                Some(_) => Some(cx.metadata.shard),
                 // The owner may already know a partition that this shard does not know yet.
                 None => cx
                     .shared
@@ -111,7 +111,7 @@ impl Links {
                 }
                 continue;
             }
-            let owner = owner.unwrap_or(cx.world.shard);
+            let owner = owner.unwrap_or(cx.metadata.shard);
             link.owners.insert(owner);
             by_owner.entry(owner).or_default().push(entry);
         }
@@ -126,7 +126,7 @@ impl Links {
             push_bytes_max: terms.push_bytes_max.min(window_bytes as u32).max(1),
             ..terms
         };
-        let id = LinkId { shard: cx.world.shard, conn: conn.as_u64() };
+        let id = LinkId { shard: cx.metadata.shard, conn: conn.as_u64() };
         for (owner, entries) in by_owner {
             let report = Report { terms, is_keepalive, entries };
             let message = LinkMessage::Report(report, Arc::clone(&link.waiting));
@@ -143,7 +143,7 @@ impl Links {
 
     /// A connection has ended. If it was a link, its streams end too.
     pub fn disconnected(&mut self, cx: &mut Context<'_>, conn: ConnId) {
-        let id = LinkId { shard: cx.world.shard, conn: conn.as_u64() };
+        let id = LinkId { shard: cx.metadata.shard, conn: conn.as_u64() };
         for owner in self.0.remove(&id.conn).into_iter().flat_map(|link| link.owners) {
             cx.post(owner, Message::Link(id, LinkMessage::Closed));
         }
@@ -154,7 +154,7 @@ impl Links {
     pub fn rights_changed(&mut self, cx: &mut Context<'_>) {
         let is_revoked = |link: &&OpenLink| {
             link.subject.as_ref().is_some_and(|Subject { principal, host }| {
-                let guard = cx.world.policy().guard_of(&API, principal, *host);
+                let guard = cx.metadata.policy().guard_of(&API, principal, *host);
                 guard.check(Operation::ClusterAction, Resource::CLUSTER).is_err()
             })
         };

@@ -62,7 +62,7 @@ pub fn leader_throttle<'a>(
     }
     let node_id = cx.shared.config.node_id;
     let rate = throttle::rate(
-        &cx.world.image,
+        &cx.metadata.image,
         Side::Leader,
         node_id,
         &partition.topic.name,
@@ -74,7 +74,7 @@ pub fn leader_throttle<'a>(
 
 /// The key of a partition's open log, or the error that a Fetch request would get.
 fn log_key_of(cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
-    match cx.world.place(topic_partition) {
+    match cx.metadata.place(topic_partition) {
         Some(Place::Leader(log_key) | Place::Follower(log_key)) => Ok(log_key),
         Some(Place::Failed) => Err(ErrorCode::KafkaStorageError),
         Some(_) => Err(ErrorCode::NotLeaderOrFollower),
@@ -133,7 +133,7 @@ impl Pushing {
                     cx.logs.get_mut(log_key).filter(|local_replica| !local_replica.deleted);
                 Ok((log_key, &mut local_replica.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
             });
-            let broker = cx.world.image.brokers.get(&report.terms.node_id);
+            let broker = cx.metadata.image.brokers.get(&report.terms.node_id);
             let entry = Entry { stream, action };
             if let Some(push) = self.pusher.apply(cx.core.steady_ms(), link, entry, replica, broker)
             {
@@ -200,7 +200,7 @@ impl Pushing {
     fn push(&mut self, cx: &mut Context<'_>, links: &mut Links) {
         let is_urgent = cx.shared.cluster.settings.selects_by_rack;
         while let Some((link, stream, log_key, follower)) = self.pusher.next_turn() {
-            if cx.world.stopping {
+            if cx.metadata.stopping {
                 continue;
             }
             let partition = cx.logs.get(log_key).filter(|it| !it.deleted).map(|it| &it.partition);
@@ -242,7 +242,7 @@ impl Pushing {
             self.send_records(cx, link, stream, log_key, slices);
         }
         for (link, push, records) in self.unsent.drain(..) {
-            if link.shard == cx.world.shard {
+            if link.shard == cx.metadata.shard {
                 links.push(cx, link, push, records);
             } else {
                 self.for_bus.entry(link).or_default().push((push, records));

@@ -165,7 +165,7 @@ impl Receiving {
         let mut pushes = 0;
         for (stream, records) in self.decoder.peek(input).take(PREFETCHED_PUSHES) {
             pushes += 1;
-            if let Some(Place::Follower(log_key)) = cx.world.place(stream.into()) {
+            if let Some(Place::Follower(log_key)) = cx.metadata.place(stream.into()) {
                 appends.push((log_key, records));
             }
         }

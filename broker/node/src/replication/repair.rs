@@ -100,9 +100,9 @@ pub struct Repairs {
 
 /// The log `log_key`, if it is in service and its partition has other replicas.
 fn repairable<'a>(cx: &'a Context<'_>, log_key: LogKey) -> Option<&'a Log<LogMemory>> {
-    let replica = cx.logs.get(log_key).filter(|it| !it.deleted && !cx.world.stopping)?;
+    let replica = cx.logs.get(log_key).filter(|it| !it.deleted && !cx.metadata.stopping)?;
     let replicas = &cx
-        .world
+        .metadata
         .image
         .partition(replica.topic_partition.topic, replica.topic_partition.index)?
         .replicas;
@@ -265,10 +265,10 @@ impl Repairs {
     ) -> Stage {
         let link =
             self.link.get_or_insert_with(|| Link::to_broker("repair", cx.shared.config.node_id));
-        while brokers.pop_if(|id| cx.world.address_of(*id).is_none()).is_some() {}
+        while brokers.pop_if(|id| cx.metadata.address_of(*id).is_none()).is_some() {}
         link.set_destination(
             cx.core,
-            brokers.last().and_then(|id| Destination::broker(cx.world, *id)),
+            brokers.last().and_then(|id| Destination::broker(cx.metadata, *id)),
         );
         if brokers.is_empty() {
             return Stage::Sealing { copies };
@@ -300,7 +300,7 @@ impl Repairs {
             let max_wait_ms = 500;
             let min_bytes = 1;
             // The cluster's id exempts the request from the quotas of consumers.
-            let cluster_id = Some(cx.world.image.cluster_id.to_string());
+            let cluster_id = Some(cx.metadata.image.cluster_id.to_string());
             // Only read_committed lists the aborted transactions, which a new segment needs.
             let isolation_level = i8::from(task.check.gap().is_some());
             let request = FetchRequest {

@@ -58,7 +58,7 @@ pub fn isr_change_refused(
     change: &IsrChange,
 ) {
     cx.counters.replication.isr_refusals += 1;
-    if let Some(Place::Leader(log_key)) = cx.world.place(topic_partition)
+    if let Some(Place::Leader(log_key)) = cx.metadata.place(topic_partition)
         && let Some(replica) = cx.logs.get_mut(log_key)
     {
         replica.partition.isr_change_refused(change);

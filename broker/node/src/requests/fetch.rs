@@ -183,7 +183,7 @@ fn plan(
     let at_least_0 = |n: i32| usize::try_from(n).unwrap_or(0);
     let bytes_max =
         at_least_0(view.max_bytes()).min(cx.shared.config.defaults.fetch_max_bytes as usize);
-    let (requester, isolation) = Requester::of(cx.world, view, to.listener);
+    let (requester, isolation) = Requester::of(cx.metadata, view, to.listener);
     let is_consumer = isolation != Isolation::Replica;
     let wait_max = if is_consumer { FETCH_WAIT_MAX } else { follower_wait_max };
     let wait = Duration::from_millis(at_least_0(view.max_wait_ms()) as u64).min(wait_max);
@@ -205,7 +205,7 @@ fn plan(
     // With a session, each pass takes its partitions from the session.
     if !matches!(session_mode, FetchSessionMode::Session(_)) {
         (pending.topics, pending.fetches) =
-            fetch::plan(cx.world, view, pending.principal.as_deref());
+            fetch::plan(cx.metadata, view, pending.principal.as_deref());
     }
     pending
 }
@@ -213,7 +213,7 @@ fn plan(
 /// Answers a fetch without any topics.
 fn reply_empty(cx: &mut Context<'_>, to: ReplyTo, error: ErrorCode, session: i32) {
     let isolation = Isolation::Uncommitted;
-    let reply = fetch::reply(to, error, session, isolation, &[], Vec::new(), cx.world);
+    let reply = fetch::reply(to, error, session, isolation, &[], Vec::new(), cx.metadata);
     cx.reply(to, reply);
 }
 
@@ -285,7 +285,7 @@ impl Fetches {
         grant: Grant,
     ) {
         let to = request.reply_to();
-        let principal = FetchPrincipal::of(cx.world, request, view).map(Box::new);
+        let principal = FetchPrincipal::of(cx.metadata, request, view).map(Box::new);
         self.of_followers += u64::from(view.replica_id() >= 0);
         let client = Client { to, principal, grant };
         if view.session_id() == 0 || self.sessions.contains(view.session_id()) {
@@ -422,14 +422,14 @@ impl Fetches {
     /// A partition has more: wakes the fetches and sessions that watch it, on any shard.
     pub fn notify(&mut self, cx: &mut Context<'_>, advanced: &mut Advanced) {
         for Watcher { shard, request } in advanced.woken.drain(..) {
-            if shard == cx.world.shard {
+            if shard == cx.metadata.shard {
                 self.wake_fetch(cx, request)
             } else {
                 cx.post(shard, Message::Wake { request })
             }
         }
         for SessionWatcher { shard, session, place } in advanced.moved.drain(..) {
-            if shard == cx.world.shard {
+            if shard == cx.metadata.shard {
                 self.session_moved(cx, session, place)
             } else {
                 cx.outbox.moved.push(shard, (session, place))
@@ -453,7 +453,7 @@ impl Fetches {
             (pending.topics, pending.fetches) = fetches;
         }
         if let Some(principal) = &pending.principal {
-            principal.refuse_forbidden(cx.world, &pending.topics, &mut pending.fetches);
+            principal.refuse_forbidden(cx.metadata, &pending.topics, &mut pending.fetches);
         }
         pending.pass = pending.pass.wrapping_add(1);
         let pass = pending.pass;
@@ -708,7 +708,7 @@ impl Fetches {
         {
             return;
         }
-        if cx.world.stopping {
+        if cx.metadata.stopping {
             return self.respond(cx, key);
         }
         let now = cx.core.now();
@@ -718,9 +718,12 @@ impl Fetches {
             AfterPass::Respond => return self.respond(cx, key),
             AfterPass::Watch => match pending.session_mode {
                 FetchSessionMode::Session(session) => self.watch_session(cx, key, session),
-                FetchSessionMode::Sessionless | FetchSessionMode::New { .. } => {
-                    self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, true)
-                }
+                FetchSessionMode::Sessionless | FetchSessionMode::New { .. } => self.watch_all(
+                    cx,
+                    key,
+                    Watcher { shard: cx.metadata.shard, request: key },
+                    true,
+                ),
             },
             AfterPass::Retry => {}
         }
@@ -790,7 +793,7 @@ impl Fetches {
         self.bucket_readers.remove(&conn);
         let Some(key) = self.by_connection.remove(&conn) else { return };
         self.leave_session(key);
-        self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, false);
+        self.watch_all(cx, key, Watcher { shard: cx.metadata.shard, request: key }, false);
         self.remove(key);
     }
 
@@ -799,14 +802,14 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(key) else { return };
         let now = cx.core.now();
         if let Err(bytes) = pending.fit(cx, to.conn)
-            && !cx.world.stopping
+            && !cx.metadata.stopping
         {
             let event = |machine: &mut FetchMachine| machine.response_lacked_memory(now, bytes);
             if self.queues.apply(key, &mut pending.machine, event) == AfterPass::Retry {
                 return;
             }
         }
-        self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, false);
+        self.watch_all(cx, key, Watcher { shard: cx.metadata.shard, request: key }, false);
         let Some(mut pending) = self.remove(key) else { return };
         let results = std::mem::take(&mut pending.results);
         self.by_connection.remove(&to.conn);
@@ -831,7 +834,8 @@ impl Fetches {
         };
         let gone = session == 0 && matches!(pending.session_mode, FetchSessionMode::Session(_));
         let error = if gone { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None };
-        let reply = fetch::reply(to, error, session, pending.isolation, &topics, results, cx.world);
+        let reply =
+            fetch::reply(to, error, session, pending.isolation, &topics, results, cx.metadata);
         cx.reply(to, reply);
     }
 
@@ -849,7 +853,7 @@ impl Fetches {
         } = part;
         let place = |fetch: &PartitionFetch| {
             let topic =
-                cx.world.topics.with_id(fetch.from.topic).ok_or(ErrorCode::UnknownTopicId)?;
+                cx.metadata.topics.with_id(fetch.from.topic).ok_or(ErrorCode::UnknownTopicId)?;
             topic.place(fetch.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)?.if_owned()
         };
         let places: Vec<_> = fetches.iter().map(place).collect();

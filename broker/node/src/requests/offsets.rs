@@ -234,7 +234,7 @@ impl OffsetLookups {
         let partition = &replica.partition;
         let leads = match partition.check_epoch(lookup.leader_epoch) {
             // A stalled broker resigns before its partitions learn of the new leader.
-            Ok(()) => cx.world.place(replica.topic_partition) != Some(Place::Follower(log_key)),
+            Ok(()) => cx.metadata.place(replica.topic_partition) != Some(Place::Follower(log_key)),
             Err(ErrorCode::NotLeaderOrFollower) => false,
             Err(code) => return Err(code),
         };
@@ -343,7 +343,7 @@ impl OffsetLookups {
                 };
                 let ends =
                     lookups.iter().map(|it| it.topic_partition).zip(results.into_iter().map(end));
-                cx.post(cx.world.shard, Message::EndsFound { request, ends: ends.collect() });
+                cx.post(cx.metadata.shard, Message::EndsFound { request, ends: ends.collect() });
             }
         }
     }
@@ -367,8 +367,10 @@ impl OffsetLookups {
         lookups: Vec<OffsetLookup>,
     ) {
         let place = |lookup: &OffsetLookup| {
-            let place =
-                cx.world.place(lookup.topic_partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            let place = cx
+                .metadata
+                .place(lookup.topic_partition)
+                .ok_or(ErrorCode::UnknownTopicOrPartition)?;
             if matches!(origin, Origin::Shard(..)) { place.if_owned() } else { Ok(place) }
         };
         let places = lookups.iter().map(place).collect();

@@ -18,7 +18,7 @@ pub const READ_WAIT_MAX: Duration = Duration::from_secs(4);
 pub fn will_lead(cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
     let dirs = &cx.shared.dirs;
     let home = dirs.homes().get(topic_partition);
-    cx.world.role(topic_partition) == Role::Leader
+    cx.metadata.role(topic_partition) == Role::Leader
         && cx.shared.offline.cause(topic_partition.topic, topic_partition.index).is_none()
         && home.is_some_and(|home| !dirs.open[home.dir].is_down())
 }
@@ -31,6 +31,6 @@ pub fn refresh_place(
     place: &mut Result<Place, ErrorCode>,
 ) -> bool {
     let Ok(old @ (Place::Opening | Place::Leader(_))) = *place else { return false };
-    *place = cx.world.place(topic_partition).unwrap_or(Place::NoReplica).if_owned();
+    *place = cx.metadata.place(topic_partition).unwrap_or(Place::NoReplica).if_owned();
     (*place == Ok(Place::Opening) || *place != Ok(old)) && will_lead(cx, topic_partition)
 }

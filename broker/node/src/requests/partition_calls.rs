@@ -90,10 +90,12 @@ impl Deletion {
             return Some(Err(ErrorCode::NotLeaderOrFollower));
         };
         // An eligible leader replica can be elected without ever fetching again.
-        let metadata =
-            cx.world.image.partition(replica.topic_partition.topic, replica.topic_partition.index);
+        let metadata = cx
+            .metadata
+            .image
+            .partition(replica.topic_partition.topic, replica.topic_partition.index);
         let is_awaited =
-            |id| cx.world.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
+            |id| cx.metadata.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
         if replica.partition.confirm_deletion(self.log_start, is_awaited) {
             Some(Ok(()))
         } else {
@@ -146,10 +148,10 @@ impl PartitionCalls {
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
         for (topic, index) in std::mem::take(&mut markers.partitions) {
             let leader = cx
-                .world
+                .metadata
                 .placed(&topic, index)
                 .ok()
-                .and_then(|(topic_partition, _)| cx.world.remote_leader(topic_partition));
+                .and_then(|(topic_partition, _)| cx.metadata.remote_leader(topic_partition));
             by_leader.entry(leader).or_default().push((topic, index));
         }
         for (leader, partitions) in by_leader {
@@ -178,7 +180,7 @@ impl PartitionCalls {
         let version = markers.transaction_version;
         let source = MarkerSource::OwnCoordinator;
         let subrequest = |(topic, index): &(String, i32)| {
-            let (topic_partition, place) = cx.world.placed(topic, *index)?;
+            let (topic_partition, place) = cx.metadata.placed(topic, *index)?;
             Ok((
                 topic_partition,
                 place,
@@ -200,7 +202,7 @@ impl PartitionCalls {
         request: PartitionCallKey,
         entries: &[RequestEntry],
     ) {
-        let subrequest = |item: &RequestEntry| match cx.world.place(item.topic_partition) {
+        let subrequest = |item: &RequestEntry| match cx.metadata.place(item.topic_partition) {
             // This shard's metadata may lag, so only the coordinator's metadata decides that a
             // topic is gone.
             None if matches!(item.subrequest, PartitionRequest::WriteMarker(_)) => {
@@ -284,7 +286,7 @@ impl PartitionCalls {
                     None
                 }
                 Ok((topic_partition, Place::Opening, PartitionRequest::MeasureSize(_)))
-                    if cx.world.role(topic_partition) != Role::NoReplica =>
+                    if cx.metadata.role(topic_partition) != Role::NoReplica =>
                 {
                     let size = cx
                         .shared
@@ -372,7 +374,7 @@ impl PartitionCalls {
             let failure =
                 outcome.err().map(|code| Answered { entry: deletion.entry, result: Err(code) });
             cx.post(
-                cx.world.shard,
+                cx.metadata.shard,
                 Message::Answers {
                     request: deletion.call_key,
                     answers: failure.into_iter().collect(),
@@ -462,7 +464,7 @@ impl PartitionCalls {
             }
         } else if known.is_some_and(|it| it.transaction_first_offset.is_some())
             && known.is_some_and(|it| it.epoch <= marker.producer_epoch)
-            && cx.world.topics.named(TRANSACTIONS_TOPIC).is_some()
+            && cx.metadata.topics.named(TRANSACTIONS_TOPIC).is_some()
         {
             return self.settlements.request(cx, log_key, marker.producer_id, caller);
         }

@@ -237,9 +237,9 @@ const TOPIC_ID_VERSION: i16 = 13;
 
 fn topic_of<'a>(cx: &'a Context<'_>, view: &TopicView<'_>, version: i16) -> Option<&'a Arc<Topic>> {
     if version >= TOPIC_ID_VERSION {
-        cx.world.topics.with_id(view.topic_id)
+        cx.metadata.topics.with_id(view.topic_id)
     } else {
-        cx.world.topics.named(view.name)
+        cx.metadata.topics.named(view.name)
     }
 }
 
@@ -259,7 +259,7 @@ pub fn congested_topic(cx: &Context<'_>, frame: &[u8], landed_body: Option<&[u8]
 }
 
 fn count_refusal(cx: &mut Context<'_>, to: TopicPartition) {
-    let place = cx.world.place(to).unwrap_or(Place::Failed);
+    let place = cx.metadata.place(to).unwrap_or(Place::Failed);
     cx.topic_counts(place, to.topic).refused();
 }
 
@@ -304,7 +304,7 @@ fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
     for entry in pending.entries.iter().filter(|entry| !entry.error.is_none()) {
         cx.counters.error(to.api.key, entry.error);
     }
-    let bytes = produce::reply(cx.world, to, &pending.topics, &pending.entries);
+    let bytes = produce::reply(cx.metadata, to, &pending.topics, &pending.entries);
     cx.reply(to, bytes.into());
 }
 
@@ -313,13 +313,13 @@ fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
 fn waits_only_for_working_disks(cx: &Context<'_>, pending: &PendingProduce) -> bool {
     let ids = pending.topics.iter().flat_map(|(name, count)| std::iter::repeat_n(name.id, *count));
     let is_local = |(topic, entry): (_, &Entry)| {
-        let partition = cx.world.image.partition(topic, entry.index);
+        let partition = cx.metadata.image.partition(topic, entry.index);
         let dir = cx.shared.dirs.dir_of(TopicPartition { topic, index: entry.index });
         partition.is_some_and(|it| pending.acks != Acks::All || it.replicas.len() == 1)
             && dir.is_some_and(|dir| !cx.shared.dirs.open[dir].is_down())
     };
     matches!(pending.to, Requester::Client(_))
-        && !cx.world.offline.fitness().is_down()
+        && !cx.metadata.offline.fitness().is_down()
         && ids.zip(&pending.entries).filter(|(_, entry)| !entry.done).all(is_local)
 }
 
@@ -464,7 +464,7 @@ impl Produces {
             entries: SmallVec::new(),
         };
 
-        let authorizer = cx.world.policy().guard(request);
+        let authorizer = cx.metadata.policy().guard(request);
         let error = match refuse_transaction(&authorizer, view, landed.as_deref()) {
             Some(refusal) => Some(RequestError::Transaction(refusal)),
             None => refuse_all(view).map(RequestError::Invalid),
@@ -517,9 +517,9 @@ impl Produces {
             entries: [Entry::waiting(to.index)].into(),
         };
         self.park(cx, pending, key, DEAD_LETTERS_TIMEOUT);
-        let owner = match cx.world.place(to) {
+        let owner = match cx.metadata.place(to) {
             Some(Place::OtherShard(shard)) => shard,
-            _ => cx.world.shard,
+            _ => cx.metadata.shard,
         };
         let forwarded = Forwarded {
             on_behalf: ProduceFor::Request(key, acks),
@@ -603,7 +603,7 @@ impl Produces {
         if !matches!(state.error, Some(RequestError::Transaction(_)))
             && !is_unknown_id
             && let Err(code) = cx
-                .world
+                .metadata
                 .policy()
                 .guard(request)
                 .check(Operation::Write, Resource::topic(&name.name))
@@ -662,7 +662,7 @@ impl Produces {
                 ProducePart { entry, to, records, is_overtaking: state.params.is_overtaking };
             state.remote.push(shard, part);
         } else {
-            let incoming = IncomingBatch::received(to, cx.world.shard, state.key, entry);
+            let incoming = IncomingBatch::received(to, cx.metadata.shard, state.key, entry);
             if let Err(refusal) =
                 self.append_or_queue(cx, incoming, Some(place), &mut state.params, records)
             {
@@ -775,7 +775,7 @@ impl Produces {
             }
             _ => {
                 let code = match place {
-                    Some(Place::Failed) if cx.world.role(incoming.to) == Role::Leader => {
+                    Some(Place::Failed) if cx.metadata.role(incoming.to) == Role::Leader => {
                         ErrorCode::KafkaStorageError
                     }
                     _ => ErrorCode::NotLeaderOrFollower,
@@ -847,7 +847,7 @@ impl Produces {
 
         let partition = &mut replica.partition;
         let origin = origin_of(params.version);
-        let claim = cx.world.claim(params.transactional_id.as_deref().unwrap_or_default());
+        let claim = cx.metadata.claim(params.transactional_id.as_deref().unwrap_or_default());
         let memory = &mut PoolMemory(cx.core.pool());
         let mut copied = header.size();
         let appended = if params.acks == Acks::All && partition.is_under_min_isr() {
@@ -906,7 +906,7 @@ impl Produces {
         while let Some((from, forwarded)) = self.forwarded.pop_front() {
             let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
             let must_wait = self.bus_work >= TURN_WORK || !self.try_free_memory(cx, bytes);
-            if must_wait && !cx.world.stopping {
+            if must_wait && !cx.metadata.stopping {
                 self.forwarded.push_front((from, forwarded));
                 return;
             }
@@ -931,7 +931,7 @@ impl Produces {
         prefetch::for_parts(cx, &parts);
         for ProducePart { entry, to, records, is_overtaking } in parts {
             params.is_overtaking = is_overtaking;
-            let place = cx.world.place(to);
+            let place = cx.metadata.place(to);
             let incoming = IncomingBatch::received(to, from, request, entry);
             if let Err(refusal) =
                 self.append_or_queue(cx, incoming, place, &mut params, Some(&records))
@@ -975,7 +975,7 @@ impl Produces {
         request: ProduceKey,
         result: Produced,
     ) {
-        if shard == cx.world.shard {
+        if shard == cx.metadata.shard {
             self.produced(cx, request, result)
         } else {
             cx.outbox.produced.push(shard, (request, result))
@@ -1025,7 +1025,7 @@ impl Produces {
         let now_ms = cx.core.steady_ms();
         let topics = [self.refused_sequences.expire(now_ms), self.gaps.expire(now_ms)];
         for id in topics.into_iter().flatten() {
-            let name = cx.world.topics.with_id(id).map_or("a deleted topic", |it| &it.name.name);
+            let name = cx.metadata.topics.with_id(id).map_or("a deleted topic", |it| &it.name.name);
             cx.refused(Lack::RefusedBatches, Fault::Client, &format!("the producers of {name}"));
         }
         if let Some(principal) = self.unknown.expire(now_ms) {

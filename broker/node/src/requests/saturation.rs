@@ -37,7 +37,7 @@ impl Saturation {
     /// Once a second.
     pub fn tick(&mut self, cx: &Context<'_>) {
         let is_idle = |shard| cx.core.busy_percent(shard) < IDLE_PERCENT;
-        if !is_saturated(cx, cx.world.shard) || !ShardId::all(cx.core.shards()).any(is_idle) {
+        if !is_saturated(cx, cx.metadata.shard) || !ShardId::all(cx.core.shards()).any(is_idle) {
             *self = Saturation::default();
             return;
         }

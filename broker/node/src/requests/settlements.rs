@@ -44,7 +44,7 @@ pub struct MarkerCaller {
 impl MarkerCaller {
     fn refuse(self, cx: &mut Context<'_>, code: ErrorCode) {
         let answers = vec![Answered { entry: self.entry, result: Err(code) }];
-        cx.post(cx.world.shard, Message::Answers { request: self.call_key, answers });
+        cx.post(cx.metadata.shard, Message::Answers { request: self.call_key, answers });
     }
 }
 
@@ -66,7 +66,7 @@ pub fn append_marker(
     for caller in callers {
         let waiter = Waiter {
             what: WaitsFor::Marker(caller.call_key),
-            shard: cx.world.shard,
+            shard: cx.metadata.shard,
             entry: caller.entry,
             base_offset: appended.base_offset,
             log_append_time: -1,
@@ -242,7 +242,7 @@ impl Settlements {
 
     /// Begins a round with the questions that have been due longest.
     pub fn ask(&mut self, cx: &mut Context<'_>) {
-        if self.round.is_some() || !std::mem::take(&mut self.has_work) || cx.world.stopping {
+        if self.round.is_some() || !std::mem::take(&mut self.has_work) || cx.metadata.stopping {
             return;
         }
         let all = self.watched.iter().map(|(subject, it)| (it.case.due_ms, *subject));
@@ -381,10 +381,10 @@ fn open_in<'a>(cx: &'a Context<'_>, log_key: LogKey) -> impl Iterator<Item = Sub
 
 /// Sends the questions to all coordinators, and returns how many answers `caller` will get.
 fn send(cx: &mut Context<'_>, caller: CoordinatorCaller, questions: &[Question]) -> usize {
-    let Some(topic) = cx.world.image.topic_named(TRANSACTIONS_TOPIC).cloned() else {
+    let Some(topic) = cx.metadata.image.topic_named(TRANSACTIONS_TOPIC).cloned() else {
         // This broker's metadata may lag.
         cx.post(
-            cx.world.shard,
+            cx.metadata.shard,
             Message::findings(caller, vec![Finding::Unproven; questions.len()]),
         );
         return 1;
@@ -393,7 +393,7 @@ fn send(cx: &mut Context<'_>, caller: CoordinatorCaller, questions: &[Question])
     let mut count = 0;
     for &index in topic.partitions.keys() {
         let topic_partition = TopicPartition { topic: topic.id, index };
-        if let Some(broker) = cx.world.remote_leader(topic_partition) {
+        if let Some(broker) = cx.metadata.remote_leader(topic_partition) {
             remote.entry(broker).or_default().push(index);
             continue;
         }

@@ -27,7 +27,7 @@ struct Survey {
 impl Survey {
     fn begin(cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) -> Survey {
         let (to, answers) = channel();
-        let own = cx.world.shard;
+        let own = cx.metadata.shard;
         for shard in ShardId::all(cx.shared.config.shards).filter(|shard| *shard != own) {
             let query = Query::Snapshot { detail: Detail::Health, to: to.clone() };
             cx.outbox.post_to_other(cx.core, shard, ShardMessage::Query(query));

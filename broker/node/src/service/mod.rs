@@ -126,7 +126,7 @@ impl Service for NodeShard {
             for log in logs {
                 parts.lifecycle.adopt(cx, log);
             }
-            if cx.world.shard == ShardId::FIRST {
+            if cx.metadata.shard == ShardId::FIRST {
                 parts.checkpoints.begin(cx, ends);
             }
             parts.deliver_events(cx);
@@ -238,7 +238,7 @@ impl Service for NodeShard {
         cx.core.wake_at(Some(wake_at));
         // A completed send may free what a row polls for, and a shutdown waits for such sends.
         self.is_at_rest =
-            wake_at > cx.core.now() + POLL_INTERVAL && !cx.world.stopping && !has_stash;
+            wake_at > cx.core.now() + POLL_INTERVAL && !cx.metadata.stopping && !has_stash;
     }
 }
 

@@ -79,7 +79,7 @@ const WORK: &[Work] = &[
     each_tick(|cx, _| cx.disk.read_cache.free_segments(|segment| cx.logs.is_retired(segment))),
     each_tick(|_, shard| shard.parts.publisher.change_log.tick()),
     each_tick(|cx, _| cx.log_limiter.report()),
-    each_tick(|cx, _| cx.world.audit.tick()),
+    each_tick(|cx, _| cx.metadata.audit.tick()),
     // The end of a turn begins with one step of each long task.
     each_turn(|cx, shard| shard.clients.end_failed_logins(cx))
         .due(|_, shard| shard.clients.login_deadline()),
@@ -90,11 +90,11 @@ const WORK: &[Work] = &[
     each_turn(|cx, shard| shard.parts.continue_long_request(cx))
         .due(|cx, shard| now_if(cx, shard.parts.long_requests.has_work(cx))),
     each_turn(|cx, shard| shard.clients.rotate(cx, &mut shard.parts))
-        .due(|cx, shard| now_if(cx, !cx.world.stopping && shard.clients.has_backlog())),
+        .due(|cx, shard| now_if(cx, !cx.metadata.stopping && shard.clients.has_backlog())),
     each_turn(continue_coordinators)
-        .due(|cx, shard| now_if(cx, !cx.world.stopping && shard.parts.coordinators.has_work())),
+        .due(|cx, shard| now_if(cx, !cx.metadata.stopping && shard.parts.coordinators.has_work())),
     each_turn(|cx, shard| shard.parts.producers.step(cx)).due(|cx, shard| {
-        shard.parts.producers.deadline(cx.core.now()).filter(|_| !cx.world.stopping)
+        shard.parts.producers.deadline(cx.core.now()).filter(|_| !cx.metadata.stopping)
     }),
     each_turn(|cx, shard| shard.parts.retention.step(cx))
         .due(|cx, shard| at_steady_ms(cx, shard.parts.retention.next_due_ms(cx)))
@@ -118,7 +118,7 @@ const WORK: &[Work] = &[
     each_turn(|cx, shard| shard.parts.produces.resume_backlog(cx))
         .due(|cx, shard| soon_if(cx, shard.parts.produces.has_backlog())),
     each_turn(resume_clients)
-        .due(|cx, shard| soon_if(cx, !cx.world.stopping && shard.clients.has_lines())),
+        .due(|cx, shard| soon_if(cx, !cx.metadata.stopping && shard.clients.has_lines())),
     each_turn(|cx, shard| shard.parts.commit(cx)),
     each_turn(|cx, _| downloads::start(cx)).due(|cx, _| downloads::deadline(cx)),
     each_turn(|cx, shard| shard.parts.peers.poll(cx))
@@ -167,7 +167,7 @@ fn adjust_pool(cx: &mut Context<'_>, shard: &mut Components) {
 }
 
 fn continue_shutdown(cx: &mut Context<'_>, shard: &mut Components) {
-    if cx.world.stopping {
+    if cx.metadata.stopping {
         shard.shutdown.try_to_finish(cx, &shard.clients, &mut shard.parts);
     }
 }
@@ -244,7 +244,7 @@ impl Work {
     }
 
     fn is_active(&self, cx: &Context<'_>) -> bool {
-        self.runs_during_shutdown || !cx.world.stopping
+        self.runs_during_shutdown || !cx.metadata.stopping
     }
 }
 

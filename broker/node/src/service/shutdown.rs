@@ -30,10 +30,10 @@ pub struct Shutdown {
 impl Shutdown {
     /// Begins the shutdown. The shard starts no new work after this.
     pub fn begin(cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
-        if cx.world.stopping {
+        if cx.metadata.stopping {
             return;
         }
-        cx.world.stopping = true;
+        cx.metadata.stopping = true;
         parts.fetches.stop(cx);
         parts.shares.requests.end_fetches(cx);
         parts.coordinators.unload_all(cx);
@@ -53,7 +53,7 @@ impl Shutdown {
         }
         self.has_answered = true;
         if cx.shared.answering.fetch_sub(1, Ordering::AcqRel) == 1 {
-            let shard = cx.world.shard;
+            let shard = cx.metadata.shard;
             for other in ShardId::all(cx.shared.config.shards).filter(|&it| it != shard) {
                 cx.outbox.post_to_other(cx.core, other, ShardMessage::Cluster(Notice::Stop));
             }

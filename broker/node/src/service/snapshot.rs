@@ -36,8 +36,8 @@ pub fn snapshot(
     // This also reviews the logs, on which the other sets below rely.
     let failed = cx.logs.in_set(LogSet::Failed);
     let [mut logs_opening, mut logs_failed, mut logs_lost, mut logs_open] = [0; 4];
-    for id in cx.world.topics.ids() {
-        let Some(topic) = cx.world.topics.with_id(id) else { continue };
+    for id in cx.metadata.topics.ids() {
+        let Some(topic) = cx.metadata.topics.with_id(id) else { continue };
         for place in &topic.places {
             match place {
                 Place::Opening => logs_opening += 1,
@@ -57,8 +57,8 @@ pub fn snapshot(
             }
         }
     }
-    let unavailable = match cx.world.shard {
-        ShardId::FIRST => Unavailable::find(cx.world.config_sources()),
+    let unavailable = match cx.metadata.shard {
+        ShardId::FIRST => Unavailable::find(cx.metadata.config_sources()),
         _ => Unavailable::default(),
     };
     let stalled = stalled_tiers(cx).map(|(why, dir)| (why.clone(), dir.display().to_string()));
@@ -73,12 +73,12 @@ pub fn snapshot(
             Some(Box::new(figures))
         }
     };
-    let own = cx.world.image.brokers.get(&cx.shared.config.node_id);
-    let is_first = cx.world.shard == ShardId::FIRST;
+    let own = cx.metadata.image.brokers.get(&cx.shared.config.node_id);
+    let is_first = cx.metadata.shard == ShardId::FIRST;
     Snapshot {
-        refusals: cx.world.audit.refusals(),
-        shard: cx.world.shard.index(),
-        stopping: cx.world.stopping,
+        refusals: cx.metadata.audit.refusals(),
+        shard: cx.metadata.shard.index(),
+        stopping: cx.metadata.stopping,
         is_fenced: own.is_none_or(|broker| broker.fenced),
         is_leaving: own.is_some_and(|broker| broker.in_controlled_shutdown),
         logs_opening,
@@ -100,7 +100,7 @@ pub fn snapshot(
         saturated_by: parts.produces.saturation.busiest_partitions(),
         waits: [clients.waits(cx), parts.produces.waits(cx)].concat(),
         unavailable,
-        configuration_problems: cx.world.configuration_problems(),
+        configuration_problems: cx.metadata.configuration_problems(),
         log_dirs: cx.shared.dirs.figures(),
         damaged_objects: damaged_objects(cx),
         shortages: cx.counters.refusals.figures(cx.core.steady_ms()),
@@ -122,7 +122,7 @@ pub fn totals(cx: &mut Context<'_>) -> Totals {
     let mut writes = counters.disk[DiskKindOf::Write as usize].latency.clone();
     writes.add(&counters.disk[DiskKindOf::Journal as usize].latency);
     Totals {
-        shard: cx.world.shard.index(),
+        shard: cx.metadata.shard.index(),
         traffic: counters.traffic,
         latencies: [of_api(produce::API.key), of_api(fetch::API.key), writes],
         cpu: core.cpu,
@@ -150,7 +150,7 @@ pub fn answer_about_groups(cx: &mut Context<'_>, parts: &mut Parts, query: Group
 
 /// The end of a partition as ListOffsets tells it to a consumer, if this shard leads it.
 fn end_offset(cx: &Context<'_>, topic_partition: TopicPartition) -> Option<i64> {
-    let Place::Leader(log_key) = cx.world.place(topic_partition)? else { return None };
+    let Place::Leader(log_key) = cx.metadata.place(topic_partition)? else { return None };
     let partition = &cx.logs.get(log_key)?.partition;
     let is_known = !partition.is_high_watermark_stale();
     is_known.then(|| partition.readable_offset(Isolation::Uncommitted))
@@ -167,7 +167,7 @@ fn partitions_warning(cx: &Context<'_>) -> Option<String> {
             "The {} replicas of shard {} take {} of its {} MiB of memory, so the broker may exceed \
              --memory. Raise --memory, add brokers, or delete unused topics.",
             cx.logs.len(),
-            cx.world.shard,
+            cx.metadata.shard,
             cx.account.used(Use::Partitions) >> 20,
             cx.account.total() >> 20
         )
@@ -271,7 +271,7 @@ fn walk_logs(
         }
     }
     for (id, counters) in by_topic {
-        match cx.world.topics.with_id(id) {
+        match cx.metadata.topics.with_id(id) {
             Some(topic) => {
                 figures.topics.push(TopicFigures { name: topic.name.clone(), counters });
             }

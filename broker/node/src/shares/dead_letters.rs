@@ -94,7 +94,8 @@ impl DeadLetterWriter {
         let Some(mut all) = due.filter(|all| !all.is_empty()) else { return Ok(Mail::Idle) };
         let group = share_partition.name.group.to_string();
         let partition = share_partition.name.partition;
-        let mut mailbox = match dead_letters::route(cx.world.config_sources(), &group, partition) {
+        let mut mailbox = match dead_letters::route(cx.metadata.config_sources(), &group, partition)
+        {
             Route::To(mailbox) => mailbox,
             Route::Blocked(why) => return Err(MailError::Blocked(why)),
             Route::Create(topic) => return Err(self.create(cx, topic)),
@@ -113,7 +114,7 @@ impl DeadLetterWriter {
         };
         let Some(originals) = originals else { return Ok(Mail::Reading) };
         let topic =
-            cx.world.topics.with_id(share_partition.name.topic).ok_or(MailError::TopicGone)?;
+            cx.metadata.topics.with_id(share_partition.name.topic).ok_or(MailError::TopicGone)?;
         let letters = Letters {
             group,
             topic: topic.name.name.to_string(),

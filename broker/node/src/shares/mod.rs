@@ -29,7 +29,7 @@ use std::time::Instant;
 
 use ringlog_api::fetch::Grant;
 use ringlog_api::share_fetch::ShareRequest;
-use ringlog_api::{Request, World};
+use ringlog_api::{MetadataCache, Request};
 use ringlog_ids::ShardId;
 use ringlog_metadata::group_config::{ShareSettings, share_settings};
 use rustc_hash::FxHashMap;
@@ -55,14 +55,14 @@ pub struct Shares {
 }
 
 impl Shares {
-    fn settings_of(&mut self, world: &World, group: &str) -> ShareSettings {
+    fn settings_of(&mut self, metadata: &MetadataCache, group: &str) -> ShareSettings {
         if let Some(settings) = self.settings.get(group) {
             return *settings;
         }
         if self.settings.len() >= SETTINGS_MAX {
             self.settings.clear();
         }
-        let settings = share_settings(world.config_sources(), group);
+        let settings = share_settings(metadata.config_sources(), group);
         self.settings.insert(group.into(), settings);
         settings
     }
@@ -80,7 +80,7 @@ impl Shares {
         parsed: ShareRequest,
         grant: Grant,
     ) {
-        let settings = self.settings_of(cx.world, &parsed.group);
+        let settings = self.settings_of(cx.metadata, &parsed.group);
         self.requests.begin(cx, &mut self.partitions.holders, request, parsed, &settings, grant);
     }
 
@@ -94,13 +94,13 @@ impl Shares {
     ) {
         match message {
             ShareMessage::Changes(session, changes) => {
-                let settings = self.settings_of(cx.world, &session.group);
+                let settings = self.settings_of(cx.metadata, &session.group);
                 for (topic_partition, change) in changes {
                     self.partitions.change(cx, from, &session, settings, topic_partition, change);
                 }
             }
             ShareMessage::Visit(visit) => {
-                let settings = self.settings_of(cx.world, &visit.session.group);
+                let settings = self.settings_of(cx.metadata, &visit.session.group);
                 self.partitions.visit(cx, fetches, from, settings, visit);
             }
             ShareMessage::Leave { request, queues } => {

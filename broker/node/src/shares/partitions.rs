@@ -66,7 +66,7 @@ pub struct SharePartitions {
 
 /// The log of a partition that this shard leads.
 fn log_key_of(cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
-    match cx.world.place(topic_partition) {
+    match cx.metadata.place(topic_partition) {
         Some(Place::Leader(log_key)) if cx.logs.get(log_key).is_some_and(|it| !it.deleted) => {
             let partition = &cx.logs.get(log_key).expect("it was just found").partition;
             if partition.log.is_failed() {
@@ -573,7 +573,7 @@ impl SharePartitions {
             partitions: self.all.len() as u64,
             in_flight: in_flight.fold(0, i64::saturating_add) as u64,
             state_errors: self.state_errors,
-            sessions: if cx.world.shard == ShardId::FIRST {
+            sessions: if cx.metadata.shard == ShardId::FIRST {
                 cx.shared.share_sessions.count() as u64
             } else {
                 0
@@ -614,7 +614,7 @@ fn log_failure(
 ) {
     if cx.log_limiter.allow() {
         let topic =
-            cx.world.topics.with_id(share_partition.name.topic).map_or("", |it| &it.name.name);
+            cx.metadata.topics.with_id(share_partition.name.topic).map_or("", |it| &it.name.name);
         let group: String = share_partition.name.group.chars().take(200).collect();
         let action = if let Stage::Ready(_) = share_partition.stage { "write" } else { "read" };
         let partition = share_partition.name.partition;

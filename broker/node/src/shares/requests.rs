@@ -193,7 +193,7 @@ impl ShareRequests {
             return Ok((session, Updated::default()));
         }
         let named: Vec<_> = named.keys().copied().collect();
-        let partitions_max = cx.world.image.partition_count() + UNKNOWN_PARTITIONS_MAX;
+        let partitions_max = cx.metadata.image.partition_count() + UNKNOWN_PARTITIONS_MAX;
         let update = forgotten.as_deref().map(|forgotten| Update {
             named: &named,
             forgotten,
@@ -212,7 +212,7 @@ impl ShareRequests {
     /// Sends the next visit, ends the fetch or answers the request, whichever is due.
     fn proceed(&mut self, cx: &mut Context<'_>, key: ShareRequestKey) {
         let Some(pending) = self.pending.get_mut(key) else { return };
-        let is_late = pending.deadline <= cx.core.now() || cx.world.stopping;
+        let is_late = pending.deadline <= cx.core.now() || cx.metadata.stopping;
         if let Some(fetch) = &mut pending.fetch {
             if fetch.is_visiting {
                 return;
@@ -252,7 +252,7 @@ impl ShareRequests {
         let results: Vec<_> = results.map(|entry| entry.result).collect();
         let reply = match refusal {
             Some((code, message)) => share_fetch::refuse(to, code, message),
-            None => share_fetch::reply(to, cx.world, lock_ms, &results),
+            None => share_fetch::reply(to, cx.metadata, lock_ms, &results),
         };
         cx.reply(to, reply);
     }
@@ -384,11 +384,11 @@ impl Plan<'_> {
         all.extend(
             parsed.named.into_iter().map(|(topic_partition, named)| (topic_partition, Some(named))),
         );
-        let guard = cx.world.policy().guard(request);
+        let guard = cx.metadata.policy().guard(request);
         let mut changes = ByShard::default();
         let mut to_visit = VecDeque::new();
         for (entry, (topic_partition, named)) in (0..).zip(all) {
-            let shard = share_fetch::shard_of(cx.world, &guard, topic_partition);
+            let shard = share_fetch::shard_of(cx.metadata, &guard, topic_partition);
             let error = ErrorCode::None;
             let slices = Vec::new();
             let acquired = Vec::new();
@@ -416,7 +416,7 @@ impl Plan<'_> {
                 Ok(_) => to_visit.push_back(entry),
                 Err(code) => result.error = code,
             }
-            let shard = shard.unwrap_or(cx.world.shard);
+            let shard = shard.unwrap_or(cx.metadata.shard);
             pending.entries.push(Entry {
                 result,
                 is_listed,
@@ -519,11 +519,11 @@ fn leave_queues(
 fn close(cx: &mut Context<'_>, session: &Arc<Session>) {
     let mut changes = ByShard::default();
     for topic_partition in cx.shared.share_sessions.close(session) {
-        match cx.world.place(topic_partition) {
+        match cx.metadata.place(topic_partition) {
             Some(Place::OtherShard(shard)) => {
                 changes.push(shard, (topic_partition, Change::Release))
             }
-            Some(_) => changes.push(cx.world.shard, (topic_partition, Change::Release)),
+            Some(_) => changes.push(cx.metadata.shard, (topic_partition, Change::Release)),
             None => {}
         }
     }

@@ -226,7 +226,7 @@ impl LocalSharePartition {
     fn panicked(&mut self, cx: &mut Context<'_>, panic: &Panic) {
         let now_ms = cx.core.steady_ms();
         cx.counters.internal_errors.add(now_ms);
-        let topic = cx.world.topics.with_id(self.name.topic).map_or("", |it| &it.name.name);
+        let topic = cx.metadata.topics.with_id(self.name.topic).map_or("", |it| &it.name.name);
         let group: String = self.name.group.chars().take(200).collect();
         let why = &panic.message;
         let line = "internal error in a share partition. Please report this";
@@ -303,7 +303,7 @@ impl LocalSharePartition {
             return false;
         }
         cx.logs.get_mut(self.log_key).is_some_and(|log| {
-            let metadata = cx.world.image.partition(self.name.topic, self.name.partition);
+            let metadata = cx.metadata.image.partition(self.name.topic, self.name.partition);
             log.partition.may_undo_deletion(metadata.map_or(&[], |it| &it.elr[..]))
         })
     }

@@ -49,7 +49,7 @@ impl Backups {
         }
         let now_ms = cx.core.steady_ms();
         let mut before = std::mem::take(&mut self.writers);
-        let metadata = (cx.world.shard == ShardId::FIRST)
+        let metadata = (cx.metadata.shard == ShardId::FIRST)
             .then(|| (Subject::Metadata, backup::METADATA_KEY.into()));
         let offsets = coordinators.serving_groups().map(|(incarnation, topic_partition)| {
             (Subject::Offsets(incarnation), backup::offsets_key(topic_partition.index))
@@ -81,18 +81,18 @@ impl Backups {
             failures: self.failures,
             problem,
         };
-        cx.shared.status.lock().backups.insert(cx.world.shard.index(), status);
+        cx.shared.status.lock().backups.insert(cx.metadata.shard.index(), status);
     }
 
     /// Begins the round that has been due for the longest time, unless one is under way.
     fn begin_round(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators) {
-        if self.round.is_some() || cx.world.stopping {
+        if self.round.is_some() || cx.metadata.stopping {
             return;
         }
         let Some(generation) = cx.shared.tier.generation() else { return };
         let now_ms = cx.core.steady_ms();
         // The backup of the metadata notes the other brokers' retention, unless they stay silent.
-        let is_surveyed = !cx.world.holds.is_incomplete || !cx.world.holds.overdue.is_empty();
+        let is_surveyed = !cx.metadata.holds.is_incomplete || !cx.metadata.holds.overdue.is_empty();
         let due = self.writers.iter_mut().filter(|(subject, writer)| {
             writer.due_ms() <= now_ms && (is_surveyed || **subject != Subject::Metadata)
         });
@@ -101,16 +101,16 @@ impl Backups {
         };
         // If the coordinator is gone, the next tick drops its writer.
         let Some(head) = head_of(cx, coordinators, subject, generation) else { return };
-        let interval_ms = TierSettings::of(cx.world.config_sources()).interval_ms;
+        let interval_ms = TierSettings::of(cx.metadata.config_sources()).interval_ms;
         let next = writer.begin(now_ms, interval_ms, head);
-        self.round = Some((subject, Arc::clone(&cx.world.image)));
+        self.round = Some((subject, Arc::clone(&cx.metadata.image)));
         self.carry_out(cx, coordinators, next);
     }
 
     /// A request or a helper's job of the present round has ended.
     pub fn job_done(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators, job: BackupJob) {
         let writer = self.round.as_ref().and_then(|(subject, _)| self.writers.get_mut(subject));
-        let Some(writer) = writer.filter(|_| !cx.world.stopping) else {
+        let Some(writer) = writer.filter(|_| !cx.metadata.stopping) else {
             self.round = None;
             return;
         };
@@ -151,9 +151,9 @@ impl Backups {
         let (subject, image) = self.round.clone().expect("a round is under way");
         let seal = |draft: Draft, body| BackupJob::Sealed(Box::new(draft.seal(body)));
         let Subject::Offsets(incarnation) = subject else {
-            let ConfigSources { statics, node_id, .. } = cx.world.config_sources();
+            let ConfigSources { statics, node_id, .. } = cx.metadata.config_sources();
             let statics = statics.clone();
-            let holds = Arc::clone(&cx.world.holds);
+            let holds = Arc::clone(&cx.metadata.holds);
             return cx.spawn_unordered(move || {
                 let own = ConfigSources { image: &image, statics: &statics, node_id };
                 let image = backup::settings::image_to_back_up(own, &holds);
@@ -183,7 +183,7 @@ fn head_of(
     subject: Subject,
     generation: u32,
 ) -> Option<Head> {
-    let image = &cx.world.image;
+    let image = &cx.metadata.image;
     let wall_ms = cx.core.wall_ms();
     let Subject::Offsets(incarnation) = subject else {
         return Some(Head::of_metadata(image, generation, wall_ms));

@@ -22,15 +22,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// When [`start`] may have something to do even if nothing arrives.
 pub fn deadline(cx: &Context<'_>) -> Option<Instant> {
-    (cx.downloads.has_queue() && !cx.world.stopping).then(|| cx.core.now() + RETRY_PAUSE)
+    (cx.downloads.has_queue() && !cx.metadata.stopping).then(|| cx.core.now() + RETRY_PAUSE)
 }
 
 /// At the end of a turn, begins the queued downloads as far as memory and the throttle allow.
 pub fn start(cx: &mut Context<'_>) {
-    if !cx.downloads.has_queue() || cx.world.stopping {
+    if !cx.downloads.has_queue() || cx.metadata.stopping {
         return;
     }
-    let rate = TierSettings::of(cx.world.config_sources()).download_rate;
+    let rate = TierSettings::of(cx.metadata.config_sources()).download_rate;
     let throttle = &cx.shared.tier.download_throttle;
     let now_ms = cx.core.steady_ms();
     while rate.is_none_or(|rate| !throttle.is_exceeded(now_ms, rate))
@@ -119,9 +119,9 @@ pub fn tick(cx: &mut Context<'_>) {
     for topic_partition in cx.downloads.expire(cx.core.steady_ms()) {
         wake(cx, topic_partition);
     }
-    let world = &*cx.world;
+    let metadata = &*cx.metadata;
     let logs = &*cx.logs;
-    cx.downloads.forget_damage_below(|topic_partition| match world.place(topic_partition) {
+    cx.downloads.forget_damage_below(|topic_partition| match metadata.place(topic_partition) {
         Some(Place::Leader(log_key) | Place::Follower(log_key)) => {
             logs.get(log_key).map_or(i64::MAX, |replica| replica.partition.earliest_offset())
         }
@@ -131,7 +131,8 @@ pub fn tick(cx: &mut Context<'_>) {
 
 /// Wakes the fetches, the searches and the streams of a partition.
 fn wake(cx: &mut Context<'_>, topic_partition: TopicPartition) {
-    let Some(Place::Leader(log_key) | Place::Follower(log_key)) = cx.world.place(topic_partition)
+    let Some(Place::Leader(log_key) | Place::Follower(log_key)) =
+        cx.metadata.place(topic_partition)
     else {
         return;
     };

@@ -99,8 +99,8 @@ fn tier_context(cx: &Context<'_>) -> Option<TierContext> {
         generation: cx.shared.tier.generation()?,
         now_ms: cx.core.steady_ms(),
         wall_ms: cx.core.wall_ms(),
-        metadata_offset: cx.world.image.applied.offset,
-        interval_ms: TierSettings::of(cx.world.config_sources()).interval_ms,
+        metadata_offset: cx.metadata.image.applied.offset,
+        interval_ms: TierSettings::of(cx.metadata.config_sources()).interval_ms,
         page_segments: cx.shared.config.tier.page_segments,
         random: u128::from_be_bytes(random_uuid().0) as u64,
     })
@@ -270,7 +270,7 @@ impl TieredReplicas {
         };
         queue.in_flight -= 1;
         // A broker that has lost the bucket to a restore never gets it back.
-        let may_send = cx.shared.tier.generation().is_some() && !cx.world.stopping;
+        let may_send = cx.shared.tier.generation().is_some() && !cx.metadata.stopping;
         if may_send && let Some((log_key, ticket, request)) = queue.waiting.pop_front() {
             self.send(cx, log_key, ticket, request, 0);
         }
@@ -296,7 +296,7 @@ impl TieredReplicas {
             if !tier.has_part_to_read() {
                 continue;
             }
-            let rate = TierSettings::of(cx.world.config_sources()).upload_rate;
+            let rate = TierSettings::of(cx.metadata.config_sources()).upload_rate;
             let throttle = &cx.shared.tier.upload_throttle;
             let now_ms = cx.core.steady_ms();
             if rate.is_some_and(|rate| throttle.is_exceeded(now_ms, rate)) {
@@ -339,7 +339,7 @@ impl TieredReplicas {
                 cx.counters.tier.errors += u64::from(piece.is_err());
             }
         }
-        let Some(context) = tier_context(cx).filter(|_| !cx.world.stopping) else { return };
+        let Some(context) = tier_context(cx).filter(|_| !cx.metadata.stopping) else { return };
         let (ticket, upload, piece) = match job {
             TierJob::Answered { ticket, answer, .. } => {
                 return self.run(cx, &context, log_key, Some((ticket, answer)));
@@ -347,7 +347,7 @@ impl TieredReplicas {
             TierJob::Read { ticket, upload, piece } => (ticket, upload, piece),
         };
         let part_bytes = if let Ok(Piece::Part(_, bytes)) = &piece { bytes.len() } else { 0 };
-        if let Some(rate) = TierSettings::of(cx.world.config_sources()).upload_rate {
+        if let Some(rate) = TierSettings::of(cx.metadata.config_sources()).upload_rate {
             cx.shared.tier.upload_throttle.record(context.now_ms, part_bytes, rate);
         }
         let needs_repair = match &piece {

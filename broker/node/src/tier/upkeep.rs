@@ -22,16 +22,19 @@ pub struct BucketUpkeep(Option<Box<(Ownership, Janitor)>>);
 fn view<'a>(cx: &'a Context<'_>) -> BrokerView<'a> {
     BrokerView {
         now_ms: cx.core.steady_ms(),
-        interval_ms: TierSettings::of(cx.world.config_sources()).interval_ms,
+        interval_ms: TierSettings::of(cx.metadata.config_sources()).interval_ms,
         node_id: cx.shared.config.node_id,
-        image: &cx.world.image,
+        image: &cx.metadata.image,
     }
 }
 
 impl BucketUpkeep {
     /// Sends the requests that are due: at the start, once a second, and after each answer.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
-        if cx.world.shard != ShardId::FIRST || !cx.shared.config.has_bucket() || cx.world.stopping {
+        if cx.metadata.shard != ShardId::FIRST
+            || !cx.shared.config.has_bucket()
+            || cx.metadata.stopping
+        {
             return;
         }
         let view = view(cx);
@@ -70,7 +73,7 @@ impl BucketUpkeep {
                 cx.shared.tier.set_generation(ownership.generation());
             }
             (BucketJob::Janitor(answer), Some(generation)) => {
-                janitor.answered(&cx.world.image, generation, answer)
+                janitor.answered(&cx.metadata.image, generation, answer)
             }
             (BucketJob::Janitor(_), None) => {}
         }

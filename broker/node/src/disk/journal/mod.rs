@@ -52,7 +52,7 @@ impl Journals {
         for (dir, journals) in DirIndex::enumerate(&mut self.0) {
             let available = cx.shared.dirs.open[dir].space.available();
             let conditions = Conditions {
-                is_stopping: cx.world.stopping,
+                is_stopping: cx.metadata.stopping,
                 has_stranded_logs: !cx.disk.dirs[dir].fences.stranded.is_empty(),
                 spare_disk_bytes: available.saturating_sub(PREALLOCATION_KEEP_BYTES),
                 stored_bytes_per_second: cx.disk.dirs[dir].scheduler.stored_bytes_per_second(),
@@ -66,7 +66,7 @@ impl Journals {
             };
             for journal in journals.iter_mut().flatten() {
                 journal.policy.begin_turn(cx.core.now(), cx.logs, &conditions);
-                if !cx.world.stopping {
+                if !cx.metadata.stopping {
                     journal.rotate(cx);
                 }
             }

@@ -72,7 +72,7 @@ impl DiskReader {
         let is_idle = cx.disk.dirs[cx.logs.dir_of(read.log_key)]
             .scheduler
             .is_free(cx.core.now(), Class::Read);
-        if !is_idle || !may_read_ahead(cx) || cx.world.stopping {
+        if !is_idle || !may_read_ahead(cx) || cx.metadata.stopping {
             return;
         }
         let Some(replica) = cx.logs.get(read.log_key) else { return };

@@ -105,7 +105,7 @@ impl Moves {
         let homes = cx.shared.dirs.homes();
         if self.requests_seen != homes.requests {
             self.requests_seen = homes.requests;
-            let own = homes.all().filter(|(_, it)| it.shard == cx.world.shard);
+            let own = homes.all().filter(|(_, it)| it.shard == cx.metadata.shard);
             self.wanted.extend(
                 own.filter(|(_, it)| it.wanted != it.dir)
                     .map(|(topic_partition, _)| topic_partition),
@@ -117,7 +117,7 @@ impl Moves {
 
     fn poll(&mut self, cx: &mut Context<'_>) {
         self.throttled_until = None;
-        if cx.world.stopping {
+        if cx.metadata.stopping {
             return;
         }
         let wanted: Vec<_> = self.wanted.iter().copied().collect();
@@ -161,7 +161,7 @@ impl Moves {
         may_begin: bool,
     ) -> bool {
         let home = cx.shared.dirs.homes().get(topic_partition).filter(|it| it.wanted != it.dir);
-        let log_key = match cx.world.place(topic_partition) {
+        let log_key = match cx.metadata.place(topic_partition) {
             Some(Place::Leader(log_key) | Place::Follower(log_key)) => Some(log_key),
             _ => None,
         };
@@ -223,7 +223,7 @@ impl Moves {
         let Some(it) = self.running.get_mut(&topic_partition).filter(is_ready) else {
             return false;
         };
-        let rate = move_rate(cx.world.config_sources());
+        let rate = move_rate(cx.metadata.config_sources());
         if rate.is_some_and(|rate| dirs.move_throttle.is_exceeded(now_ms, rate)) {
             self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
             return false;
@@ -431,7 +431,7 @@ impl Lifecycle {
     /// Keeps the logs from waiting for a target that is down. A stop does not wait for any target.
     pub(super) fn leave_failed_targets(&mut self, cx: &mut Context<'_>) {
         let is_down = |it: &&Move| cx.shared.dirs.open[it.route.target].is_down();
-        let affected = self.moves.running.values().filter(|it| cx.world.stopping || is_down(it));
+        let affected = self.moves.running.values().filter(|it| cx.metadata.stopping || is_down(it));
         let affected: Vec<_> =
             affected.map(|it| (it.route.topic_partition, it.log_key, it.stage)).collect();
         for (topic_partition, log_key, stage) in affected {
@@ -439,7 +439,7 @@ impl Lifecycle {
                 Stage::Settling(_) | Stage::Draining => self.moves.abandon(cx, topic_partition),
                 Stage::Saving(None) => self.move_prepared(cx, log_key, false),
                 // The job cannot be taken back, so another broker has to lead.
-                Stage::Switching if !cx.world.stopping => {
+                Stage::Switching if !cx.metadata.stopping => {
                     self.outages.went_offline(
                         cx,
                         topic_partition,
@@ -508,14 +508,14 @@ impl Lifecycle {
                 self.outages.went_offline(cx, topic_partition, Cause::of_error(error), &error);
                 let retry_ms = cx.core.steady_ms() + REOPEN_AFTER_MS;
                 self.closed[source].fail(topic_partition, Default::default(), Some(retry_ms));
-                cx.world.set_place(topic_partition, Place::Failed);
+                cx.metadata.set_place(topic_partition, Place::Failed);
             }
             Err((error, false)) => {
                 it.stage = Stage::Stuck;
                 cx.counters.faults.moves_failed += 1;
                 self.outages.went_offline(cx, topic_partition, Cause::FlushFailed, &error);
                 self.closed[source].fail(topic_partition, Default::default(), None);
-                cx.world.set_place(topic_partition, Place::Failed);
+                cx.metadata.set_place(topic_partition, Place::Failed);
             }
         }
     }

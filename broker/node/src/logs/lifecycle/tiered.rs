@@ -22,7 +22,7 @@ use crate::message::Completion;
 
 /// Whether the partition's topic has tiered storage that this broker cannot use.
 pub(super) fn is_withheld(cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
-    let image = &cx.world.image;
+    let image = &cx.metadata.image;
     image.topic(topic_partition.topic).is_some_and(|topic| {
         tiering::is_withheld(image, &topic.name, cx.shared.config.has_bucket())
     })
@@ -47,7 +47,7 @@ impl Lifecycle {
             Cause::Tiered,
             &"Ringlog cannot read remote segments",
         );
-        cx.world.set_place(topic_partition, Place::Failed);
+        cx.metadata.set_place(topic_partition, Place::Failed);
     }
 
     /// Follows the topics for which `delta` switches tiered storage on or off. A broker that cannot
@@ -55,7 +55,7 @@ impl Lifecycle {
     pub fn apply_tiering(&mut self, cx: &mut Context<'_>, delta: &Delta) {
         for (_, name) in delta.changed_configs().iter().filter(|(kind, _)| *kind == RESOURCE_TOPIC)
         {
-            let Some(topic) = cx.world.topics.named(name).map(Arc::clone) else { continue };
+            let Some(topic) = cx.metadata.topics.named(name).map(Arc::clone) else { continue };
             let is_withheld = tiering::is_withheld(&delta.new, name, cx.shared.config.has_bucket());
             let is_switched =
                 tiering::is_enabled(&delta.old, name) != tiering::is_enabled(&delta.new, name);
@@ -75,7 +75,7 @@ impl Lifecycle {
                         self.apply_role(cx, topic_partition)
                     }
                     Place::Failed if is_given_up && self.closed[dir].release(topic_partition) => {
-                        cx.world.set_place(topic_partition, Place::Opening);
+                        cx.metadata.set_place(topic_partition, Place::Opening);
                         self.open_next(cx, dir);
                     }
                     _ => {}

@@ -42,7 +42,7 @@ impl Fetches {
         view: &RequestView<'_>,
         body: &[u8],
     ) {
-        let here = cx.world.shard;
+        let here = cx.metadata.shard;
         let shards = cx.shared.config.shards;
         let waits = shards > 1
             && !matches!(view.session_epoch(), EPOCH_FIRST | EPOCH_LAST)

@@ -31,7 +31,7 @@ pub(super) fn admit(
     };
     let &PartitionFetch { leader_epoch, offset, last_fetched_epoch: last_epoch, log_start, .. } =
         ask;
-    let image = &cx.world.image;
+    let image = &cx.metadata.image;
     match (requester, partition.check_epoch(leader_epoch)) {
         (Requester::Follower(replica_id, broker_epoch), _) => {
             let position = FetchPosition { leader_epoch, offset, last_epoch, log_start };
@@ -45,14 +45,14 @@ pub(super) fn admit(
             cx.logs.touch(log_key);
         }
         (Requester::Consumer(_) | Requester::Repairer, Err(ErrorCode::NotLeaderOrFollower))
-            if is_readable(cx.world, ask) => {}
+            if is_readable(cx.metadata, ask) => {}
         (_, checked) => {
             checked?;
             result.diverging = partition.diverging(last_epoch, offset);
             if let Requester::Consumer(Some((neighbour, listener))) = requester {
                 let leader = cx.shared.config.node_id;
                 let followers = partition.followers().iter();
-                let reachable = followers.filter(|it| !cx.world.lacks_listener(it.id, listener));
+                let reachable = followers.filter(|it| !cx.metadata.lacks_listener(it.id, listener));
                 result.preferred_replica = nearest(image, reachable, [leader, neighbour], offset);
             }
         }
@@ -61,12 +61,12 @@ pub(super) fn admit(
 }
 
 /// Whether this follower serves consumers: one that is not in sync would keep them waiting.
-fn is_readable(world: &ringlog_api::World, fetch: &PartitionFetch) -> bool {
-    let partition = world.image.partition(fetch.from.topic, fetch.from.index);
-    world
+fn is_readable(metadata: &ringlog_api::MetadataCache, fetch: &PartitionFetch) -> bool {
+    let partition = metadata.image.partition(fetch.from.topic, fetch.from.index);
+    metadata
         .remote_leader(fetch.from)
         .and(partition)
-        .is_some_and(|it| it.isr.contains(&world.config.node_id))
+        .is_some_and(|it| it.isr.contains(&metadata.config.node_id))
 }
 
 /// The most advanced in-sync follower that has `offset` and is in the rack of `neighbour`, unless

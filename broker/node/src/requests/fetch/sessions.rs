@@ -101,7 +101,7 @@ impl Fetches {
         let mut asked: Vec<RequestedPartition> = Vec::new();
         for topic in view.topics() {
             let named = named(by_id, topic.name, topic.topic_id);
-            let name = topic_name(cx.world, &topic, by_id);
+            let name = topic_name(cx.metadata, &topic, by_id);
             for partition in topic.partitions() {
                 let wanted = Wanted {
                     leader_epoch: partition.current_leader_epoch,
@@ -130,9 +130,9 @@ impl Fetches {
         let mut fetches = Vec::new();
         for (place, entry) in session.active() {
             let topic = if session.is_by_id() {
-                cx.world.topics.with_id(entry.topic.id)
+                cx.metadata.topics.with_id(entry.topic.id)
             } else {
-                cx.world.topics.named(&entry.topic.name)
+                cx.metadata.topics.named(&entry.topic.name)
             };
             let found = topic.and_then(|topic| topic.place(entry.index));
             let found = found.ok_or(if topic.is_none() && session.is_by_id() {
@@ -203,7 +203,7 @@ impl Fetches {
         fetch: &PartitionFetch,
         place: Result<Place, ErrorCode>,
     ) {
-        let watcher = SessionWatcher { shard: cx.world.shard, session, place: fetch.place };
+        let watcher = SessionWatcher { shard: cx.metadata.shard, session, place: fetch.place };
         if let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = place
             && let Some(replica) = cx.logs.get_mut(log_key)
         {
@@ -280,7 +280,7 @@ impl Fetches {
         let asked: Vec<RequestedPartition> = asked.collect();
         let places: Vec<_> =
             asked.iter().map(|(named, _, index, _)| (named.clone(), *index)).collect();
-        let shard = cx.world.shard;
+        let shard = cx.metadata.shard;
         let shards = cx.shared.config.shards;
         let mut draw = || {
             let mut bytes = [0; 4];
@@ -289,7 +289,7 @@ impl Fetches {
         };
         // A follower's session may evict others, so a client must not get one just by asking.
         let is_follower = pending.isolation == Isolation::Replica
-            && pending.principal.as_ref().is_none_or(|it| it.may_read(cx.world, ""));
+            && pending.principal.as_ref().is_none_or(|it| it.may_read(cx.metadata, ""));
         let owner = Owner { by_id, is_follower };
         self.count_sessions(cx);
         let created =

@@ -31,7 +31,7 @@ pub(super) fn for_parts(cx: &Context<'_>, parts: &[ProducePart]) {
     let mut appends = Appends::new();
     for ProducePart { to, records, .. } in parts.iter().take(APPENDS_MAX) {
         prefetch(&records[..records.len().min(BYTES_MAX)]);
-        if let Some(Place::Leader(log_key)) = cx.world.place(*to) {
+        if let Some(Place::Leader(log_key)) = cx.metadata.place(*to) {
             appends.push((log_key, records));
         }
     }

@@ -147,7 +147,7 @@ impl Produces {
         let Some(producer) = producer else { return };
         let asked = Vec::from_iter(asked);
         let named = |topic_partition: &TopicPartition| {
-            let topic = cx.world.topics.with_id(topic_partition.topic);
+            let topic = cx.metadata.topics.with_id(topic_partition.topic);
             (
                 topic.map_or_else(String::new, |topic| topic.name.name.to_string()),
                 topic_partition.index,
@@ -197,7 +197,7 @@ impl Produces {
                 ErrorCode::None => {
                     let id = Some(Arc::clone(&pending.transactional_id));
                     let mut params = AppendParams::new(owner.on_behalf, owner.version, id);
-                    let place = cx.world.place(batch.topic_partition);
+                    let place = cx.metadata.place(batch.topic_partition);
                     self.append_or_queue(cx, incoming, place, &mut params, Some(&batch.records))
                 }
                 code => {
@@ -231,7 +231,7 @@ impl Produces {
         count_refusal(cx, incoming.to);
         let Waiter { shard, entry, .. } = incoming.waiter;
         let error = refusal.code;
-        let is_here = shard == cx.world.shard;
+        let is_here = shard == cx.metadata.shard;
         match on_behalf {
             ProduceFor::Request(request, _) => {
                 let result = Produced::failed(entry, error, Some(Box::new(refusal)));

@@ -133,7 +133,7 @@ impl Queues {
             return;
         }
         let Some(&topic_partition) = self.unchecked.front() else { return };
-        let replica = match cx.world.place(topic_partition) {
+        let replica = match cx.metadata.place(topic_partition) {
             // A converted batch may be far larger, so none is made while its log cannot take it.
             Some(Place::Leader(log_key))
                 if transient_wait(cx, log_key, Stage::Received, 0).is_none() =>
@@ -173,7 +173,7 @@ impl Queues {
 }
 
 fn name_of(cx: &Context<'_>, topic_partition: TopicPartition) -> String {
-    match cx.world.topics.with_id(topic_partition.topic) {
+    match cx.metadata.topics.with_id(topic_partition.topic) {
         Some(topic) => format!("the partition {}-{}", topic.name.name, topic_partition.index),
         None => "a deleted partition".into(),
     }
@@ -248,7 +248,7 @@ impl Produces {
         }
         let congested = self.queues.backlog.congested(cx.account.limit(Use::Batches));
         if congested != self.queues.congested {
-            cx.shared.pressure.congestion.set(cx.world.shard, congested.clone());
+            cx.shared.pressure.congestion.set(cx.metadata.shard, congested.clone());
             self.queues.congested = congested;
         }
     }
@@ -262,7 +262,7 @@ impl Produces {
     ) {
         let mut queue =
             self.queues.by_partition.remove(&topic_partition).expect("a listed partition waits");
-        let place = cx.world.place(topic_partition);
+        let place = cx.metadata.place(topic_partition);
         while let Some(mut held) = queue.pop() {
             if *work == 0 || self.queues.awaits_verifications(cx) {
                 queue.queue_for(held.incoming.stage).push_front(held);

@@ -24,7 +24,7 @@ use ringlog_wire::{Address, ErrorCode, Uuid};
 use crate::guard::{Audit, Policy};
 
 /// The broker as one shard sees it. The node changes it between requests.
-pub struct World {
+pub struct MetadataCache {
     /// The configuration.
     pub config: Config,
     /// This shard's number.
@@ -45,7 +45,7 @@ pub struct World {
     pub audit: Audit,
 }
 
-impl World {
+impl MetadataCache {
     /// What clients may do at present.
     #[inline]
     pub fn policy(&self) -> Policy<'_> {
