@@ -406,12 +406,13 @@ fn finish_dir(
     is_complete: bool,
 ) -> anyhow::Result<bool> {
     let log_dir = &shared.dirs.open[dir];
-    let homes = shared.dirs.homes();
+    let assignments = shared.dirs.assignments();
     let in_dir = || log_dir.path.clone();
     log_dir.check_mounted().with_context(in_dir)?;
-    // A log without a home was deleted during the stop.
-    let is_here =
-        |log: &&ClosedLog| homes.get(log.topic_partition).is_none_or(|home| home.concerns(dir));
+    // A log without a directory was deleted during the stop.
+    let is_here = |log: &&ClosedLog| {
+        assignments.get(log.topic_partition).is_none_or(|assignment| assignment.concerns(dir))
+    };
     let logs: Vec<_> = logs.iter().filter(is_here).collect();
     let needs_journal = !is_complete || logs.iter().any(|log| log.needs_journal);
     // The checkpoints are also written if this fails.

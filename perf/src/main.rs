@@ -17,8 +17,8 @@ use ringlog_loadgen::options::parse_seconds;
 use ringlog_loadgen::report::Status;
 use ringlog_loadgen::{interrupt, workload};
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, free_ports};
 
 /// The shortest warm-up of one Kafka node, in seconds. After 60 s, its rate still rises.
@@ -109,19 +109,20 @@ fn parts(arguments: &Arguments) -> Result<Vec<Part<'_>>, Failure> {
 /// Adds a part to the report in `output`. Returns whether all runs have succeeded.
 fn measure(
     arguments: &Arguments,
-    place: &Place,
+    workspace: &Workspace,
     part: &Part<'_>,
     output: &Path,
 ) -> Result<bool, Failure> {
-    let folder = TemporaryFolder::new(place.work(), "perf")?;
+    let folder = TemporaryFolder::new(workspace.work(), "perf")?;
     let tls = part.has_tls.then(|| Tls::create(folder.path())).transpose()?;
     let mut settings = KAFKA_SETTINGS.to_vec();
     settings.extend(tls.iter().flat_map(|tls| &tls.node_settings).map(String::as_str));
     let ports: Vec<u16> = (0..part.nodes).map(|_| free_ports(2).port()).collect();
-    let kafka = Kafka::fetch(place)?.start_cluster(folder.path(), &ports, SERVER_CPU, &settings)?;
+    let kafka =
+        Kafka::fetch(workspace)?.start_cluster(folder.path(), &ports, SERVER_CPU, &settings)?;
 
     for workload in part.workloads.iter().take_while(|_| !interrupt::was_asked()) {
-        let mut command = Command::new(place.binaries().join("ringlog-loadgen"));
+        let mut command = Command::new(workspace.binaries().join("ringlog-loadgen"));
         command.args(["compare", workload.name, "--data-dir"]).arg(folder.path());
         command.arg("--output").arg(output);
         if output.read_dir()?.next().is_some() {
@@ -161,13 +162,13 @@ fn options_of(arguments: &Arguments, part: &Part<'_>, workload: &Workload<'_>) -
 
 fn compare(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let parts = parts(arguments)?;
-    let place = Place::find(arguments.work.clone(), arguments.binaries.clone())?;
-    place.build(&["ringlog", "ringlog-loadgen"])?;
+    let workspace = Workspace::find(arguments.work.clone(), arguments.binaries.clone())?;
+    workspace.build(&["ringlog", "ringlog-loadgen"])?;
     let output = create_folder(arguments.output.as_deref())?;
     // After Ctrl-C, this process waits for the page and then deletes Kafka's data.
     interrupt::watch()?;
     for part in parts.iter().take_while(|_| !interrupt::was_asked()) {
-        if !measure(arguments, &place, part, &output)? {
+        if !measure(arguments, &workspace, part, &output)? {
             return Ok(ExitCode::FAILURE);
         }
     }

@@ -53,7 +53,7 @@ fn request_move(
     let is_barred = present != Some(dir) && is_cordoned(metadata.config_sources(), path);
     refuse_if(is_barred, ErrorCode::InvalidReplicaAssignment)?;
     if present.is_none() {
-        dirs.homes().prefer(name, index, dir);
+        dirs.assignments().prefer(name, index, dir);
     }
     let of = known?;
     // A move is the way out of a full disk.
@@ -61,7 +61,7 @@ fn request_move(
         metadata.offline.cause(of.topic, of.index).is_some_and(|it| it != Cause::DiskFull)
             || present.is_some_and(|it| dirs.open[it].is_down());
     refuse_if(is_offline, ErrorCode::KafkaStorageError)?;
-    dirs.homes().request(of, dir);
+    dirs.assignments().request(of, dir);
     refuse_if(
         present.is_none() || metadata.role(of) == Role::NoReplica,
         ErrorCode::ReplicaNotAvailable,

@@ -54,7 +54,7 @@ pub fn handle(
         None => {
             let topics = metadata.topics.ids().filter_map(|id| metadata.topics.with_id(id));
             let all = topics.flat_map(|topic| {
-                let indexes = 0..topic.places.len() as i32;
+                let indexes = 0..topic.locations.len() as i32;
                 indexes.map(|index| (Arc::clone(&topic.name), index))
             });
             all.collect()
@@ -104,13 +104,13 @@ fn topics_by_dir(
     answers: Results<MeasureSize>,
 ) -> Vec<Topics> {
     let mut by_dir = vec![Topics::new(); dirs.open.len()];
-    let homes = dirs.homes();
+    let assignments = dirs.assignments();
     for ((name, partition_index), answer) in asked.into_iter().zip(answers) {
-        let home = homes.get(TopicPartition { topic: name.id, index: partition_index });
-        let (Ok(extent), Some(home)) = (answer, home) else { continue };
+        let assignment = assignments.get(TopicPartition { topic: name.id, index: partition_index });
+        let (Ok(extent), Some(assignment)) = (answer, assignment) else { continue };
         let mut add = |dir: DirIndex, bytes, offset_lag| {
             let partition_size = signed(bytes);
-            let is_future_key = dir != home.dir;
+            let is_future_key = dir != assignment.dir;
             let partition = DescribeLogDirsPartition {
                 partition_index,
                 partition_size,
@@ -124,10 +124,15 @@ fn topics_by_dir(
                 }
             }
         };
-        add(home.dir, extent.bytes, 0);
-        if home.wanted != home.dir {
-            let copy = home.future.filter(|it| it.dir == home.wanted).unwrap_or_default();
-            add(home.wanted, copy.bytes, extent.end_offset.saturating_sub(copy.end_offset).max(0));
+        add(assignment.dir, extent.bytes, 0);
+        if assignment.wanted != assignment.dir {
+            let copy =
+                assignment.future.filter(|it| it.dir == assignment.wanted).unwrap_or_default();
+            add(
+                assignment.wanted,
+                copy.bytes,
+                extent.end_offset.saturating_sub(copy.end_offset).max(0),
+            );
         }
     }
     by_dir

@@ -11,7 +11,7 @@ use ringlog_config::ListenerId;
 use ringlog_metadata::access::{Operation, Resource, Subject};
 use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_partition::replica::TopicName;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::transaction::AbortedTxn;
 use ringlog_wire::api::fetch::{
@@ -32,7 +32,7 @@ const PARTITIONS_FEW: usize = 16;
 pub type Groups = Vec<(Arc<TopicName>, usize)>;
 
 /// The requested topics, and each requested partition with its location or an error.
-pub type Planned = (Groups, Vec<(PartitionFetch, Result<Place, ErrorCode>)>);
+pub type Planned = (Groups, Vec<(PartitionFetch, Result<PartitionLocation, ErrorCode>)>);
 
 /// What a client's quotas let a fetch read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,13 +144,13 @@ impl FetchPrincipal {
         &self,
         metadata: &MetadataCache,
         topics: &Groups,
-        mut fetches: &mut [(PartitionFetch, Result<Place, ErrorCode>)],
+        mut fetches: &mut [(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
     ) {
         let guard = self.guard(metadata);
         for (topic, count) in topics {
             let of_topic = fetches.split_off_mut(..*count).expect("the groups cover the fetches");
-            let Some((first, place)) = of_topic.first() else { continue };
-            if *place == Err(ErrorCode::UnknownTopicId) && !self.is_follower {
+            let Some((first, location)) = of_topic.first() else { continue };
+            if *location == Err(ErrorCode::UnknownTopicId) && !self.is_follower {
                 continue;
             }
             // A session may have learned of an id before this shard knew the topic's name.
@@ -184,7 +184,7 @@ pub struct PartitionFetch {
     /// The most bytes to return for this partition.
     pub bytes_max: usize,
     /// The partition's position in the fetch session, if there is a session.
-    pub place: u32,
+    pub session_index: u32,
 }
 
 /// Where the records of a result come from.
@@ -343,16 +343,16 @@ pub fn plan(
         }
         let before = fetches.len();
         for partition in view.partitions() {
-            let place = topic.and_then(|topic| topic.place(partition.index));
-            let place = match (place, topic, by_id) {
-                (Some(place), _, _) => Ok(place),
+            let location = topic.and_then(|topic| topic.location(partition.index));
+            let location = match (location, topic, by_id) {
+                (Some(location), _, _) => Ok(location),
                 (None, None, true) => Err(ErrorCode::UnknownTopicId),
                 (None, _, _) => Err(ErrorCode::UnknownTopicOrPartition),
             };
             let from = TopicPartition { topic: name.id, index: partition.index };
             match earlier(&fetches, table.as_mut(), from) {
-                Some(at) => fetches[at] = (fetch(at, from, &partition), place),
-                None => fetches.push((fetch(fetches.len(), from, &partition), place)),
+                Some(at) => fetches[at] = (fetch(at, from, &partition), location),
+                None => fetches.push((fetch(fetches.len(), from, &partition), location)),
             }
         }
         match fetches.len() - before {
@@ -379,7 +379,7 @@ pub fn topic_name(metadata: &MetadataCache, view: &TopicView<'_>, by_id: bool) -
 /// The position of an earlier entry for the same partition. Duplicates of unknown topic names are
 /// not detected.
 fn earlier(
-    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
+    fetches: &[(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
     table: Option<&mut HashMap<TopicPartition, usize>>,
     from: TopicPartition,
 ) -> Option<usize> {
@@ -407,7 +407,7 @@ fn fetch(entry: usize, from: TopicPartition, view: &PartitionView) -> PartitionF
         last_fetched_epoch: view.last_fetched_epoch,
         log_start: view.log_start_offset,
         bytes_max: usize::try_from(view.max_bytes).unwrap_or(0),
-        place: 0,
+        session_index: 0,
     }
 }
 

@@ -35,7 +35,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) 
     }
     let mut topics = Vec::with_capacity(body.topics.len());
     let mut lookups = Vec::new();
-    let mut places = Vec::new();
+    let mut locations = Vec::new();
     let isolation = match body.replica_id {
         -1 => Isolation::of(body.isolation_level),
         _ => Isolation::Replica,
@@ -71,16 +71,18 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) 
                 is_for_any_replica: body.replica_id == DEBUGGING_REPLICA
                     && ![LATEST_TIERED, EARLIEST_PENDING_UPLOAD].contains(&partition.timestamp),
             });
-            let place = if let Err(code) = authorized {
+            let location = if let Err(code) = authorized {
                 Err(code)
             } else if twice.contains(&named) {
                 Err(ErrorCode::InvalidRequest)
             } else if !speaks(request.version, partition.timestamp) {
                 Err(ErrorCode::UnsupportedVersion)
             } else {
-                known.and_then(|topic| topic.place(index)).ok_or(ErrorCode::UnknownTopicOrPartition)
+                known
+                    .and_then(|topic| topic.location(index))
+                    .ok_or(ErrorCode::UnknownTopicOrPartition)
             };
-            places.push(place);
+            locations.push(location);
         }
         topics.push((name, indexes));
     }
@@ -94,7 +96,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) 
         }
         response(&topics, &found)
     });
-    Outcome::FindOffsets(lookups.into_iter().zip(places).collect(), respond)
+    Outcome::FindOffsets(lookups.into_iter().zip(locations).collect(), respond)
 }
 
 /// The partitions that a request lists more than once. They get INVALID_REQUEST (rule 57 of

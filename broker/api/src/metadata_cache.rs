@@ -16,7 +16,7 @@ use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{BrokerImage, Image, PartitionImage, TopicPartition};
 use ringlog_metrics::offline::Offline;
 use ringlog_partition::replica::{Claim, Role};
-use ringlog_partition::topics::{Place, Topics};
+use ringlog_partition::topics::{PartitionLocation, Topics};
 use ringlog_storage::LogConfig;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::{Address, ErrorCode, Uuid};
@@ -60,8 +60,8 @@ impl MetadataCache {
 
     /// Where a partition is; `None` if there is no such partition.
     #[inline]
-    pub fn place(&self, topic_partition: TopicPartition) -> Option<Place> {
-        self.topics.with_id(topic_partition.topic)?.place(topic_partition.index)
+    pub fn location(&self, topic_partition: TopicPartition) -> Option<PartitionLocation> {
+        self.topics.with_id(topic_partition.topic)?.location(topic_partition.index)
     }
 
     /// The partition of the coordinators' topic that this id or share partition belongs to.
@@ -74,32 +74,36 @@ impl MetadataCache {
         id: impl Display,
     ) -> Result<TopicPartition, ErrorCode> {
         let topic = self.topics.named(kind.topic()).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let index = partition_of(id, topic.places.len().max(1) as i32);
+        let index = partition_of(id, topic.locations.len().max(1) as i32);
         Ok(TopicPartition { topic: topic.name.id, index })
     }
 
     /// Looks up a partition and its location by topic name. Fails with UNKNOWN_TOPIC_OR_PARTITION
     /// if it does not exist.
-    pub fn placed(&self, name: &str, index: i32) -> Result<(TopicPartition, Place), ErrorCode> {
+    pub fn placed(
+        &self,
+        name: &str,
+        index: i32,
+    ) -> Result<(TopicPartition, PartitionLocation), ErrorCode> {
         let topic = self.topics.named(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        let place = topic.place(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        Ok((TopicPartition { topic: topic.name.id, index }, place))
+        let location = topic.location(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        Ok((TopicPartition { topic: topic.name.id, index }, location))
     }
 
     /// Updates the location of a partition.
-    pub fn set_place(&mut self, topic_partition: TopicPartition, place: Place) {
+    pub fn set_location(&mut self, topic_partition: TopicPartition, location: PartitionLocation) {
         if let Some(topic) = self.topics.with_id_mut(topic_partition.topic)
             && let Ok(index) = usize::try_from(topic_partition.index)
-            && let Some(entry) = topic.places.get_mut(index)
+            && let Some(entry) = topic.locations.get_mut(index)
         {
-            *entry = place;
+            *entry = location;
         }
     }
 
     /// The partition of `__consumer_offsets` that a group belongs to. If that topic does not exist
     /// yet, its configured number of partitions is used.
     pub fn offsets_partition_of(&self, group: &str) -> i32 {
-        let there_are = self.topics.named(Kind::Groups.topic()).map(|topic| topic.places.len());
+        let there_are = self.topics.named(Kind::Groups.topic()).map(|topic| topic.locations.len());
         let will_be = || self.config.defaults.number("offsets.topic.num.partitions");
         let partitions = there_are.map_or_else(will_be, |count| count as i64);
         partition_of(group, i32::try_from(partitions).unwrap_or(i32::MAX).max(1))

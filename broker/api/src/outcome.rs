@@ -6,7 +6,7 @@ use ringlog_config::InvalidValue;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::status::Findings;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
@@ -48,7 +48,10 @@ pub enum Outcome {
     /// Send requests to partitions, on whichever shards own them.
     CallPartitions(PartitionCall),
     /// Look up offsets in partitions, which may take reads from the disk.
-    FindOffsets(Vec<(OffsetLookup, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
+    FindOffsets(
+        Vec<(OffsetLookup, Result<PartitionLocation, ErrorCode>)>,
+        Respond<Vec<OffsetFound>>,
+    ),
     /// Read the offsets and the lag of share groups.
     ReadShareOffsets(ShareOffsetsCall),
     /// Send a request to the active controller.

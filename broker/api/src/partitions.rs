@@ -4,8 +4,8 @@ use std::marker::PhantomData;
 
 use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_metadata::{Isolation, TopicPartition};
-use ringlog_partition::datadir::homes::Extent;
-use ringlog_partition::topics::Place;
+use ringlog_partition::datadir::assignments::Extent;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::describe_producers::ProducerState;
@@ -118,7 +118,8 @@ pub enum MarkerSource {
 
 /// A list of operations. Each has its partition and that partition's location, or the error from
 /// looking the partition up.
-pub type PartitionRequests = Vec<Result<(TopicPartition, Place, PartitionRequest), ErrorCode>>;
+pub type PartitionRequests =
+    Vec<Result<(TopicPartition, PartitionLocation, PartitionRequest), ErrorCode>>;
 
 /// All results, in the order of the operations.
 pub type Answers = Vec<Result<Answer, ErrorCode>>;
@@ -140,11 +141,13 @@ impl<Q: PartitionOperation> Operations<Q> {
     /// Adds an operation. If looking its partition up has failed, that error becomes its result.
     pub(crate) fn push(
         &mut self,
-        placed: Result<(TopicPartition, Place), ErrorCode>,
+        placed: Result<(TopicPartition, PartitionLocation), ErrorCode>,
         operation: Q,
     ) {
         self.untyped.push(
-            placed.map(|(topic_partition, place)| (topic_partition, place, operation.untyped())),
+            placed.map(|(topic_partition, location)| {
+                (topic_partition, location, operation.untyped())
+            }),
         );
     }
 }

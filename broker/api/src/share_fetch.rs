@@ -10,7 +10,7 @@ use ringlog_coordinators::share::partition::{Acknowledgement, Acquired, Demand, 
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::{Operation, Resource};
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::leader::{LeaderIdAndEpoch, NodeEndpoint};
 use ringlog_wire::api::share_acknowledge::{
@@ -285,8 +285,8 @@ pub fn shard_of(
 ) -> Result<ShardId, ErrorCode> {
     let topic = metadata.topics.with_id(topic_partition.topic).ok_or(ErrorCode::UnknownTopicId)?;
     guard.check(Operation::Read, Resource::topic(&topic.name.name))?;
-    match topic.place(topic_partition.index).ok_or(ErrorCode::UnknownTopicOrPartition)? {
-        Place::OtherShard(shard) => Ok(shard),
+    match topic.location(topic_partition.index).ok_or(ErrorCode::UnknownTopicOrPartition)? {
+        PartitionLocation::OtherShard(shard) => Ok(shard),
         _ => Ok(metadata.shard),
     }
 }

@@ -205,7 +205,7 @@ impl<'a> View<'a> {
     /// The partitions of the coordinators' topic that this broker leads.
     pub(crate) fn own_coordinators(&self, kind: Kind) -> Vec<TopicPartition> {
         let partitions = self.metadata.topics.named(kind.topic()).into_iter().flat_map(|topic| {
-            let indexes = 0..topic.places.len() as i32;
+            let indexes = 0..topic.locations.len() as i32;
             indexes.map(|index| TopicPartition { topic: topic.name.id, index })
         });
         partitions

@@ -15,7 +15,7 @@ use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_metadata::cluster::throttle::Throttle;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metrics::snapshot::LogDirFigures;
-use ringlog_partition::datadir::homes::{Candidate, Homes};
+use ringlog_partition::datadir::assignments::{Candidate, DirAssignments};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::Uuid;
@@ -166,13 +166,18 @@ pub struct LogDirs {
     pub absent: Vec<AbsentDir>,
     /// Enforces `replica.alter.log.dirs.io.max.bytes.per.second`.
     pub move_throttle: Throttle,
-    homes: Mutex<Homes>,
+    assignments: Mutex<DirAssignments>,
 }
 
 impl LogDirs {
-    /// `homes` has the replicas that were found or created at the start.
-    pub fn new(open: Vec<LogDir>, absent: Vec<AbsentDir>, homes: Homes) -> LogDirs {
-        LogDirs { open, absent, move_throttle: Throttle::default(), homes: Mutex::new(homes) }
+    /// `assignments` has the replicas that were found or created at the start.
+    pub fn new(open: Vec<LogDir>, absent: Vec<AbsentDir>, assignments: DirAssignments) -> LogDirs {
+        LogDirs {
+            open,
+            absent,
+            move_throttle: Throttle::default(),
+            assignments: Mutex::new(assignments),
+        }
     }
 
     /// Whether more than one directory is open, so that each must be kept from delaying the others.
@@ -182,13 +187,13 @@ impl LogDirs {
     }
 
     /// Locks the table of replicas. The data path never does that.
-    pub fn homes(&self) -> MutexGuard<'_, Homes> {
-        self.homes.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn assignments(&self) -> MutexGuard<'_, DirAssignments> {
+        self.assignments.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The directory of a replica, if it has one.
     pub fn dir_of(&self, topic_partition: TopicPartition) -> Option<DirIndex> {
-        self.homes().get(topic_partition).map(|home| home.dir)
+        self.assignments().get(topic_partition).map(|assignment| assignment.dir)
     }
 
     /// Gives a new replica of `shard` a directory, if one takes logs now. A cordoned or full
@@ -208,16 +213,16 @@ impl LogDirs {
         let best: Vec<_> =
             usable.iter().filter(|it| it.0 == fewest).map(|it| candidate(it.1)).collect();
         let topic = sources.image.topic(topic_partition.topic).map_or("", |it| &it.name);
-        self.homes().choose(topic_partition, topic, shard, &best)
+        self.assignments().choose(topic_partition, topic, shard, &best)
     }
 
     /// The state of each directory, for `/metrics`, `/health` and the console.
     pub fn figures(&self) -> Vec<LogDirFigures> {
-        let homes = self.homes();
+        let assignments = self.assignments();
         let open = DirIndex::enumerate(&self.open).map(|(at, dir)| LogDirFigures {
             path: dir.path.clone(),
             problem: dir.is_down().then(|| DOWN.into()),
-            replicas: homes.count(at),
+            replicas: assignments.count(at),
             is_saturated: dir.condition.load.is_saturated(),
             window_bytes: dir.condition.load.window_bytes(),
             space: dir.space.figures(),

@@ -26,7 +26,7 @@
 //! This module does no I/O. The caller lists and reads files, and runs the [`FileOperation`]s in
 //! order, making each durable (file and directory) before the next.
 
-pub mod homes;
+pub mod assignments;
 mod member;
 mod restore;
 pub mod several;

@@ -164,19 +164,21 @@ impl FetchSession {
         self.entries.len() - self.free.len()
     }
 
-    /// The partition in slot `place` of the session.
-    pub fn entry(&self, place: u32) -> Option<&Entry> {
-        self.entries.get(place as usize)?.as_ref()
+    /// The partition in slot `session_index` of the session.
+    pub fn entry(&self, session_index: u32) -> Option<&Entry> {
+        self.entries.get(session_index as usize)?.as_ref()
     }
 
     /// The slot that holds the given partition.
-    pub fn place_of(&self, named: &Named, index: i32) -> Option<u32> {
+    pub fn session_index_of(&self, named: &Named, index: i32) -> Option<u32> {
         self.topics.get(named)?.places.get(&index).copied()
     }
 
     /// The active partitions and their slots, in the order of the response.
     pub fn active(&self) -> impl Iterator<Item = (u32, &Entry)> {
-        self.active.iter().filter_map(|&(_, place)| Some((place, self.entry(place)?)))
+        self.active
+            .iter()
+            .filter_map(|&(_, session_index)| Some((session_index, self.entry(session_index)?)))
     }
 
     /// Adds a partition, or updates its fetch parameters.
@@ -187,10 +189,11 @@ impl FetchSession {
             self.bytes += topic_bytes(name);
         }
         let member = self.topics.get_mut(named).expect("it is there now");
-        if let Some(&place) = member.places.get(&index) {
-            let entry = self.entries[place as usize].as_mut().expect("a place that is named");
+        if let Some(&session_index) = member.places.get(&index) {
+            let entry =
+                self.entries[session_index as usize].as_mut().expect("a place that is named");
             entry.wanted = wanted;
-            self.active.insert((entry.turn, place));
+            self.active.insert((entry.turn, session_index));
             return;
         }
         let topic = Arc::clone(&member.name);
@@ -199,51 +202,51 @@ impl FetchSession {
         let sent_high_watermark = NEVER_SENT;
         let sent_log_start = NEVER_SENT;
         let entry = Some(Entry { topic, index, wanted, sent_high_watermark, sent_log_start, turn });
-        let place = match self.free.pop() {
-            Some(place) => place,
+        let session_index = match self.free.pop() {
+            Some(session_index) => session_index,
             None => {
                 self.entries.push(None);
                 self.bytes += PARTITION_BYTES;
                 (self.entries.len() - 1) as u32
             }
         };
-        self.entries[place as usize] = entry;
-        member.places.insert(index, place);
-        self.active.insert((turn, place));
+        self.entries[session_index as usize] = entry;
+        member.places.insert(index, session_index);
+        self.active.insert((turn, session_index));
     }
 
     fn forget(&mut self, named: &Named, index: i32) {
         let Some(member) = self.topics.get_mut(named) else { return };
-        let Some(place) = member.places.remove(&index) else { return };
+        let Some(session_index) = member.places.remove(&index) else { return };
         if member.places.is_empty() {
             self.bytes -= topic_bytes(&member.name);
             self.topics.remove(named);
         } else if member.places.len() < member.places.capacity() / 4 {
             member.places.shrink_to_fit();
         }
-        if let Some(entry) = self.entries[place as usize].take() {
-            self.active.remove(&(entry.turn, place));
-            self.free.push(place);
+        if let Some(entry) = self.entries[session_index as usize].take() {
+            self.active.remove(&(entry.turn, session_index));
+            self.free.push(session_index);
         }
     }
 
-    fn activate(&mut self, place: u32) {
-        if let Some(turn) = self.entry(place).map(|entry| entry.turn) {
-            self.active.insert((turn, place));
+    fn activate(&mut self, session_index: u32) {
+        if let Some(turn) = self.entry(session_index).map(|entry| entry.turn) {
+            self.active.insert((turn, session_index));
         }
     }
 
     /// Marks a partition idle until it changes.
-    pub fn mark_idle(&mut self, place: u32) {
-        if let Some(turn) = self.entry(place).map(|entry| entry.turn) {
-            self.active.remove(&(turn, place));
+    pub fn mark_idle(&mut self, session_index: u32) {
+        if let Some(turn) = self.entry(session_index).map(|entry| entry.turn) {
+            self.active.remove(&(turn, session_index));
         }
     }
 
     /// Records what the response says of a partition. A partition with records or an error moves to
     /// the back of the order, so that none is starved.
-    pub fn mark_sent(&mut self, place: u32, seen: &Seen) {
-        let Some(Some(entry)) = self.entries.get_mut(place as usize) else { return };
+    pub fn mark_sent(&mut self, session_index: u32, seen: &Seen) {
+        let Some(Some(entry)) = self.entries.get_mut(session_index as usize) else { return };
         entry.sent_high_watermark = seen.high_watermark;
         entry.sent_log_start = seen.log_start;
         if seen.must_be_sent {
@@ -251,11 +254,11 @@ impl FetchSession {
             entry.sent_high_watermark = NEVER_SENT;
         }
         if seen.has_records || seen.must_be_sent {
-            let was_active = self.active.remove(&(entry.turn, place));
+            let was_active = self.active.remove(&(entry.turn, session_index));
             entry.turn = self.turns;
             self.turns += 1;
             if was_active {
-                self.active.insert((entry.turn, place));
+                self.active.insert((entry.turn, session_index));
             }
         }
     }
@@ -382,8 +385,8 @@ impl Sessions {
             && self.make_room(now_ms, session.owner, session.bytes)
             && self.free_slot(now_ms, session.owner, session.count())
         {
-            for place in 0..session.entries.len() as u32 {
-                session.activate(place);
+            for session_index in 0..session.entries.len() as u32 {
+                session.activate(session_index);
             }
             self.insert(session);
         }
@@ -481,8 +484,8 @@ impl Sessions {
     pub fn activate_all(&mut self) {
         for key in self.by_id.values() {
             let Some(session) = self.table.get_mut(*key) else { continue };
-            for place in 0..session.entries.len() as u32 {
-                session.activate(place);
+            for session_index in 0..session.entries.len() as u32 {
+                session.activate(session_index);
             }
         }
     }
@@ -517,9 +520,9 @@ impl Sessions {
     }
 
     /// Marks a changed partition active, and returns the fetch that waits on the session.
-    pub fn activate(&mut self, key: SessionKey, place: u32) -> Option<FetchKey> {
+    pub fn activate(&mut self, key: SessionKey, session_index: u32) -> Option<FetchKey> {
         let session = self.table.get_mut(key)?;
-        session.activate(place);
+        session.activate(session_index);
         session.waiting
     }
 }
@@ -614,18 +617,21 @@ mod tests {
         let mut sessions = Sessions::default();
         let key = create(&mut sessions, 0, &[0, 1, 2]).expect("room");
         let session = sessions.get_mut(key).unwrap();
-        for place in 0..3 {
-            assert!(session.entry(place).unwrap().has_changed(&seen(false, 5)), "never told");
-            session.mark_sent(place, &seen(false, 5));
-            assert!(!session.entry(place).unwrap().has_changed(&seen(false, 5)));
-            assert!(session.entry(place).unwrap().has_changed(&seen(false, 6)));
-            assert!(session.entry(place).unwrap().has_changed(&seen(true, 5)));
-            assert!(session.entry(place).unwrap().may_become_idle(&seen(false, 0)));
+        for session_index in 0..3 {
             assert!(
-                !session.entry(place).unwrap().may_become_idle(&seen(false, 1)),
+                session.entry(session_index).unwrap().has_changed(&seen(false, 5)),
+                "never told"
+            );
+            session.mark_sent(session_index, &seen(false, 5));
+            assert!(!session.entry(session_index).unwrap().has_changed(&seen(false, 5)));
+            assert!(session.entry(session_index).unwrap().has_changed(&seen(false, 6)));
+            assert!(session.entry(session_index).unwrap().has_changed(&seen(true, 5)));
+            assert!(session.entry(session_index).unwrap().may_become_idle(&seen(false, 0)));
+            assert!(
+                !session.entry(session_index).unwrap().may_become_idle(&seen(false, 1)),
                 "no room, not idle"
             );
-            session.mark_idle(place);
+            session.mark_idle(session_index);
         }
         assert!(active(&sessions, key).is_empty());
         assert_eq!(sessions.activate(key, 2), None);

@@ -45,7 +45,7 @@ use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
 pub use verification::{Claim, Guard, VERIFICATIONS_MAX, Verifications};
 
-use crate::datadir::homes::Extent;
+use crate::datadir::assignments::Extent;
 use crate::slab::{
     FetchKey, PartitionCallKey, ProduceKey, SessionKey, VerificationKey, is_later, place_of,
 };
@@ -142,7 +142,7 @@ pub struct SessionWatcher {
     /// The session's key on that shard.
     pub session: SessionKey,
     /// The partition's slot in the session.
-    pub place: u32,
+    pub session_index: u32,
 }
 
 /// Events that [`Partition::advance`] found.

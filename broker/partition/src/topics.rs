@@ -1,7 +1,7 @@
 //! One shard's table of all topics and of where each partition is. Requests are routed with it.
 //!
-//! Invariant: the entries by name and by id agree. The key in a [`Place::Leader`] identifies the
-//! partition's log in this shard's table of logs.
+//! Invariant: the entries by name and by id agree. The key in a [`PartitionLocation::Leader`]
+//! identifies the partition's log in this shard's table of logs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::slab::LogKey;
 
 /// Where a partition is, seen from this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum PartitionLocation {
     /// The shard with this index owns the partition.
     OtherShard(ShardId),
     /// This shard owns the partition, and its log is being opened.
@@ -31,16 +31,16 @@ pub enum Place {
     Failed,
 }
 
-impl Place {
+impl PartitionLocation {
     /// Refuses a request of another shard for a partition that this shard does not own. The shards
     /// can disagree while one of them has not yet learned of a new replica.
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER, which clients retry.
-    pub fn if_owned(self) -> Result<Place, ErrorCode> {
+    pub fn if_owned(self) -> Result<PartitionLocation, ErrorCode> {
         match self {
-            Place::OtherShard(_) => Err(ErrorCode::NotLeaderOrFollower),
-            place => Ok(place),
+            PartitionLocation::OtherShard(_) => Err(ErrorCode::NotLeaderOrFollower),
+            location => Ok(location),
         }
     }
 }
@@ -51,14 +51,14 @@ pub struct Topic {
     /// The topic's name and id.
     pub name: Arc<TopicName>,
     /// Where each partition is, by index.
-    pub places: Vec<Place>,
+    pub locations: Vec<PartitionLocation>,
 }
 
 impl Topic {
     /// Where partition `index` is; `None` if there is no such partition.
     #[inline]
-    pub fn place(&self, index: i32) -> Option<Place> {
-        self.places.get(usize::try_from(index).ok()?).copied()
+    pub fn location(&self, index: i32) -> Option<PartitionLocation> {
+        self.locations.get(usize::try_from(index).ok()?).copied()
     }
 }
 
@@ -93,7 +93,7 @@ impl Topics {
     /// Adds a topic without partitions.
     pub fn add(&mut self, name: Arc<TopicName>) -> &mut Topic {
         self.by_name.insert(name.name.clone(), name.id);
-        let topic = Topic { name, places: Vec::new() };
+        let topic = Topic { name, locations: Vec::new() };
         Arc::make_mut(self.by_id.entry(topic.name.id).or_insert(Arc::new(topic)))
     }
 

@@ -18,7 +18,7 @@ use ringlog_metadata::placement::Placement;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Image, TopicPartition, ids};
 use ringlog_node::{OpenedLog, open_at_start};
-use ringlog_partition::datadir::homes::Homes;
+use ringlog_partition::datadir::assignments::DirAssignments;
 use ringlog_partition::datadir::several::{self, DIRECTORIES, Listed};
 use ringlog_partition::datadir::{
     self, FileOperation, Identity, LivePartition, PRODUCER_HISTORIES, PartitionEnd, Root,
@@ -94,8 +94,8 @@ pub(super) fn open(
     let metadata = first.data.clone();
     let first_id = first.root.directory;
     let (open, roots) = prepare(config, first, std::mem::take(&mut further.usable), image)?;
-    let homes = Homes::new(open.len(), config.shards);
-    let mut dirs = LogDirs::new(open, std::mem::take(&mut further.absent), homes);
+    let assignments = DirAssignments::new(open.len(), config.shards);
+    let mut dirs = LogDirs::new(open, std::mem::take(&mut further.absent), assignments);
     let has_absent = !dirs.absent.is_empty() || !further.missing.is_empty();
     let listings = dirs.open.iter().map(|dir| Listing::read(&dir.data).map_err(in_dir(dir)));
     let mut listings = listings.collect::<Result<Vec<_>, _>>()?;
@@ -131,7 +131,7 @@ pub(super) fn open(
         placement.place(topic, &[], |_| false)[topic_partition.index as usize]
     };
     let may_create = |live: &LivePartition| !has_absent && !settled.unproven.contains(&live.dir);
-    let homeless = give_homes(config, &dirs, &mut recovered, image, shard_of, may_create);
+    let homeless = assign_dirs(config, &dirs, &mut recovered, image, shard_of, may_create);
     let mut is_intact = !has_given_up;
     let first = Listed { id: first_id, path: absolute(&config.data_dir).display().to_string() };
     save_list(&mut dirs, first, &metadata, further.missing, homeless.is_empty())?;
@@ -149,7 +149,7 @@ pub(super) fn open(
         dir.space.measure(false);
     }
     for (topic_partition, dir) in settled.resumed {
-        dirs.homes().request(topic_partition, dir);
+        dirs.assignments().request(topic_partition, dir);
     }
     let mut logs: Vec<Vec<_>> = (0..config.shards).map(|_| Vec::new()).collect();
     for log in opened.into_iter().chain(homeless) {
@@ -285,7 +285,7 @@ fn recover(
 /// Records the directory of each replica, and chooses one for those that are in none and that the
 /// broker `may_create`. Returns the others. Afterwards, each directory's list of replicas has its
 /// own ones, and all that are created.
-fn give_homes(
+fn assign_dirs(
     config: &Config,
     dirs: &LogDirs,
     recovered: &mut [Recovered],
@@ -295,7 +295,7 @@ fn give_homes(
 ) -> Vec<OpenedLog> {
     for (dir, it) in DirIndex::enumerate(recovered.iter()) {
         for topic_partition in it.live.iter().filter(|live| live.exists).map(partition_of) {
-            dirs.homes().insert(topic_partition, dir, shard_of(topic_partition));
+            dirs.assignments().insert(topic_partition, dir, shard_of(topic_partition));
         }
     }
     let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };

@@ -14,7 +14,7 @@
 use ringlog_metadata::access::{Operation, Resource};
 use ringlog_net::session::LandedPart;
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, CHUNK_SIZES, Landing};
 use ringlog_wire::api::produce::{self, Opening};
@@ -98,7 +98,7 @@ impl Clients {
             return None;
         }
         let body_at = bytes.len() - body.len();
-        let (Place::Leader(log_key), true) = (topic.place(index)?, is_only) else {
+        let (PartitionLocation::Leader(log_key), true) = (topic.location(index)?, is_only) else {
             let head = &bytes[..body_at];
             let part_bytes = size - body_at;
             return Some(Plan {

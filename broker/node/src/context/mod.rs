@@ -30,7 +30,7 @@ use ringlog_metrics::{Counters, Refused, TopicCounters};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::bucket::{Answer, Request};
 use ringlog_partition::tier::read_cache::{Cache, Limits};
-use ringlog_partition::topics::{Place, Topics};
+use ringlog_partition::topics::{PartitionLocation, Topics};
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
 use ringlog_shard::{ConnId, Queue};
 use ringlog_wire::{ErrorCode, Uuid};
@@ -290,8 +290,8 @@ impl<'a> Context<'a> {
         topic_partition: Result<TopicPartition, ErrorCode>,
         subrequest: CoordinatorRequest,
     ) {
-        let shard = match topic_partition.ok().and_then(|it| self.metadata.place(it)) {
-            Some(Place::OtherShard(shard)) => shard,
+        let shard = match topic_partition.ok().and_then(|it| self.metadata.location(it)) {
+            Some(PartitionLocation::OtherShard(shard)) => shard,
             _ => self.metadata.shard,
         };
         let message = match topic_partition {
@@ -364,8 +364,8 @@ impl<'a> Context<'a> {
 
     /// The counters to update for a topic: those of the leader's log if it is open here, otherwise
     /// those kept per topic or for deleted topics.
-    pub fn topic_counts(&mut self, place: Place, topic: Uuid) -> &mut TopicCounters {
-        if let Place::Leader(log_key) = place
+    pub fn topic_counts(&mut self, location: PartitionLocation, topic: Uuid) -> &mut TopicCounters {
+        if let PartitionLocation::Leader(log_key) = location
             && let Some(replica) = self.logs.get_mut(log_key)
         {
             return &mut replica.counts;

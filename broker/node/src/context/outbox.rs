@@ -87,8 +87,8 @@ impl Outbox {
     /// waiting messages into the lanes that have room again.
     pub fn flush(&mut self, core: &mut ShardCore) {
         // Consumers are woken first, so that an acknowledged record can be read on any connection.
-        for (to, places) in std::mem::take(&mut self.moved).into_groups() {
-            self.post(core, to, Message::Moved(places));
+        for (to, locations) in std::mem::take(&mut self.moved).into_groups() {
+            self.post(core, to, Message::Moved(locations));
         }
         for (to, results) in std::mem::take(&mut self.produced).into_groups() {
             self.post(core, to, Message::Produced(results));

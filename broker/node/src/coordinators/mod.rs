@@ -41,7 +41,7 @@ use ringlog_partition::replica::TopicName;
 use ringlog_partition::slab::{
     CallerKey, GroupCallKey, LogKey, OffsetCommitKey, ProgressCallKey, Slab,
 };
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::panics::contain;
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
@@ -354,15 +354,20 @@ impl Coordinators {
 
     /// The key of the log of a partition's coordinator. The coordinator may still be loading.
     fn find(&self, cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
-        match cx.metadata.place(topic_partition) {
+        match cx.metadata.location(topic_partition) {
             _ if cx.metadata.stopping => Err(ErrorCode::NotCoordinator),
-            Some(Place::Leader(log_key)) if self.by_log.contains_key(&log_key) => Ok(log_key),
-            Some(Place::Leader(_)) => Err(ErrorCode::NotCoordinator),
-            Some(Place::Opening) => Err(ErrorCode::CoordinatorLoadInProgress),
-            Some(Place::Failed) => Err(ErrorCode::CoordinatorNotAvailable),
-            Some(Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica) | None => {
-                Err(ErrorCode::NotCoordinator)
+            Some(PartitionLocation::Leader(log_key)) if self.by_log.contains_key(&log_key) => {
+                Ok(log_key)
             }
+            Some(PartitionLocation::Leader(_)) => Err(ErrorCode::NotCoordinator),
+            Some(PartitionLocation::Opening) => Err(ErrorCode::CoordinatorLoadInProgress),
+            Some(PartitionLocation::Failed) => Err(ErrorCode::CoordinatorNotAvailable),
+            Some(
+                PartitionLocation::OtherShard(_)
+                | PartitionLocation::Follower(_)
+                | PartitionLocation::NoReplica,
+            )
+            | None => Err(ErrorCode::NotCoordinator),
         }
     }
 

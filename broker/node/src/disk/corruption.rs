@@ -28,11 +28,11 @@ impl Corruptions {
             _ => return,
         };
         cx.counters.faults.corrupt_reads += 1;
-        let place = (log_key, base_offset, position);
+        let location = (log_key, base_offset, position);
         let is_news = if self.0.len() < PLACES_MAX {
-            self.0.insert(place)
+            self.0.insert(location)
         } else {
-            !self.0.contains(&place) && cx.log_limiter.allow()
+            !self.0.contains(&location) && cx.log_limiter.allow()
         };
         if !is_news {
             return;

@@ -70,9 +70,9 @@ impl Checkpoints {
     /// Starts from the files' current contents. Every write must include them, or a log that has
     /// not reported yet would lose its start offset in a crash.
     pub fn begin(&mut self, cx: &Context<'_>, ends: Vec<(TopicPartition, PartitionEnd)>) {
-        let homes = cx.shared.dirs.homes();
+        let assignments = cx.shared.dirs.assignments();
         // A new directory has no files yet. It gets them while there are inodes for them.
-        let files = |dir| Files { dir, dirty: homes.count(dir) == 0, ..Files::default() };
+        let files = |dir| Files { dir, dirty: assignments.count(dir) == 0, ..Files::default() };
         self.dirs = DirIndex::all(cx.disk.dirs.len()).map(files).collect();
         self.store(ends);
     }
@@ -126,9 +126,11 @@ impl Checkpoints {
 
     /// Stores the offsets that a shard has reported.
     pub fn reported(&mut self, cx: &Context<'_>, ends: Vec<(TopicPartition, PartitionEnd)>) {
-        let homes = cx.shared.dirs.homes();
-        for home in ends.iter().filter_map(|(topic_partition, _)| homes.get(*topic_partition)) {
-            self.dirs[home.dir].dirty = true;
+        let assignments = cx.shared.dirs.assignments();
+        for assignment in
+            ends.iter().filter_map(|(topic_partition, _)| assignments.get(*topic_partition))
+        {
+            self.dirs[assignment.dir].dirty = true;
         }
         self.store(ends);
     }
@@ -213,9 +215,9 @@ impl Files {
         let dirs = Arc::clone(&cx.shared.dirs);
         let dir = self.dir;
         let ends: Vec<_> = {
-            let homes = dirs.homes();
+            let assignments = dirs.assignments();
             let here = ends.iter().filter(|(topic_partition, _)| {
-                homes.get(**topic_partition).is_some_and(|it| it.concerns(dir))
+                assignments.get(**topic_partition).is_some_and(|it| it.concerns(dir))
             });
             here.map(|(_, end)| Arc::clone(end)).collect()
         };

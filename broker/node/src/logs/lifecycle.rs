@@ -23,7 +23,7 @@ use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::replica::lifecycle::{Attempt, ClosedLogs, REOPEN_AFTER_MS, retry_time};
 use ringlog_partition::replica::{Advanced, Partition, Role, TopicName};
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::Queue;
 use ringlog_storage::{
     AppendError, Disk, DiskError, Durability, Log, LogConfig, LookBack, OpenError, RecoveryHint,
@@ -102,7 +102,7 @@ impl Lifecycle {
         cause: Cause,
     ) {
         self.outages.went_offline(cx, topic_partition, cause, &"the replica has no log directory");
-        cx.metadata.set_place(topic_partition, Place::Failed);
+        cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
     }
 
     /// Chooses a directory for a new replica, and has its log created.
@@ -113,7 +113,7 @@ impl Lifecycle {
             self.unplaced.insert(topic_partition);
             return self.leave_homeless(cx, topic_partition, Cause::NoDirectory);
         };
-        cx.metadata.set_place(topic_partition, Place::Opening);
+        cx.metadata.set_location(topic_partition, PartitionLocation::Opening);
         self.closed[dir].create(topic_partition);
         self.open_next(cx, dir);
     }
@@ -122,14 +122,18 @@ impl Lifecycle {
     /// gets its role, and a replica that has left this node is deleted. A log that is being opened
     /// gets its role once it is open.
     pub fn apply_role(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition) {
-        match cx.metadata.place(topic_partition) {
-            Some(Place::NoReplica) if cx.metadata.role(topic_partition) != Role::NoReplica => {
+        match cx.metadata.location(topic_partition) {
+            Some(PartitionLocation::NoReplica)
+                if cx.metadata.role(topic_partition) != Role::NoReplica =>
+            {
                 self.create(cx, topic_partition)
             }
-            Some(place) if cx.metadata.role(topic_partition) == Role::NoReplica => {
-                self.drop_replica(cx, topic_partition, place)
+            Some(location) if cx.metadata.role(topic_partition) == Role::NoReplica => {
+                self.drop_replica(cx, topic_partition, location)
             }
-            Some(Place::Leader(log_key) | Place::Follower(log_key)) => lead_or_follow(cx, log_key),
+            Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
+                lead_or_follow(cx, log_key)
+            }
             _ => {}
         }
     }
@@ -221,7 +225,7 @@ impl Lifecycle {
             }
         };
         self.closed[dir].fail(topic_partition, hint, retry_ms);
-        cx.metadata.set_place(topic_partition, Place::Failed);
+        cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
     }
 
     /// Gives the helper threads of a directory the next logs to open.
@@ -472,13 +476,13 @@ impl Lifecycle {
         if let Some(counts) = cx.counters.apart.remove(&id) {
             cx.counters.gone.add(&counts);
         }
-        for (index, place) in (0..).zip(&topic.places) {
+        for (index, location) in (0..).zip(&topic.locations) {
             let topic_partition = TopicPartition { topic: id, index };
             let code = ErrorCode::UnknownTopicOrPartition;
-            if !matches!(place, Place::OtherShard(_) | Place::NoReplica)
-                && let Some(dir) = self.give_up_home(cx, topic_partition)
+            if !matches!(location, PartitionLocation::OtherShard(_) | PartitionLocation::NoReplica)
+                && let Some(dir) = self.unassign_dir(cx, topic_partition)
             {
-                self.drop_log(cx, dir, topic_partition, &topic.name, *place, code);
+                self.drop_log(cx, dir, topic_partition, &topic.name, *location, code);
             }
         }
     }
@@ -488,30 +492,37 @@ impl Lifecycle {
         &mut self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
-        place: Place,
+        location: PartitionLocation,
     ) {
         let topic =
             cx.metadata.topics.with_id(topic_partition.topic).map(|topic| Arc::clone(&topic.name));
         let Some(topic) = topic else { return };
-        if matches!(place, Place::OtherShard(_) | Place::NoReplica) {
+        if matches!(location, PartitionLocation::OtherShard(_) | PartitionLocation::NoReplica) {
             return;
         }
-        if let Some(dir) = self.give_up_home(cx, topic_partition) {
+        if let Some(dir) = self.unassign_dir(cx, topic_partition) {
             self.closed[dir].forget_replica(topic_partition);
-            self.drop_log(cx, dir, topic_partition, &topic, place, ErrorCode::NotLeaderOrFollower);
+            self.drop_log(
+                cx,
+                dir,
+                topic_partition,
+                &topic,
+                location,
+                ErrorCode::NotLeaderOrFollower,
+            );
         }
-        cx.metadata.set_place(topic_partition, Place::NoReplica);
+        cx.metadata.set_location(topic_partition, PartitionLocation::NoReplica);
     }
 
     /// Forgets where a replica is that leaves this node, and returns its directory if it has one.
-    fn give_up_home(
+    fn unassign_dir(
         &mut self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
     ) -> Option<DirIndex> {
         self.unplaced.remove(&topic_partition);
         self.moves.abandon(cx, topic_partition);
-        cx.shared.dirs.homes().remove(topic_partition).map(|home| home.dir)
+        cx.shared.dirs.assignments().remove(topic_partition).map(|assignment| assignment.dir)
     }
 
     /// Schedules a log for removal once it has no operation in flight. Requests that wait for the
@@ -522,13 +533,13 @@ impl Lifecycle {
         dir: DirIndex,
         topic_partition: TopicPartition,
         topic: &Arc<TopicName>,
-        place: Place,
+        location: PartitionLocation,
         code: ErrorCode,
     ) {
-        let log_key = match place {
-            Place::OtherShard(_) | Place::NoReplica => return,
-            Place::Leader(log_key) | Place::Follower(log_key) => log_key,
-            Place::Opening | Place::Failed => {
+        let log_key = match location {
+            PartitionLocation::OtherShard(_) | PartitionLocation::NoReplica => return,
+            PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key) => log_key,
+            PartitionLocation::Opening | PartitionLocation::Failed => {
                 if self.closed[dir].begin_removal(topic_partition, topic) {
                     remove_dir(cx, dir, topic, topic_partition);
                 }
@@ -568,9 +579,10 @@ impl Lifecycle {
     pub fn unopened_logs(&self, cx: &Context<'_>) -> Vec<ClosedLog> {
         let topics = cx.metadata.topics.ids().filter_map(|id| cx.metadata.topics.with_id(id));
         let unopened = topics.flat_map(|topic| {
-            let places = topic.places.iter().zip(0..);
-            let unopened =
-                places.filter(|(place, _)| matches!(place, Place::Opening | Place::Failed));
+            let locations = topic.locations.iter().zip(0..);
+            let unopened = locations.filter(|(location, _)| {
+                matches!(location, PartitionLocation::Opening | PartitionLocation::Failed)
+            });
             unopened.filter_map(|(_, index)| {
                 let topic_partition = TopicPartition { topic: topic.name.id, index };
                 let dir = cx.shared.dirs.dir_of(topic_partition)?;
@@ -685,8 +697,8 @@ fn take_out(cx: &mut Context<'_>, log_key: LogKey, code: ErrorCode) -> Option<Lo
     cx.disk.handles.close_readers(log_key);
     cx.counters.apart.entry(replica.topic_partition.topic).or_default().add(&replica.counts);
     cx.emit(Event::Advanced(log_key, advanced));
-    cx.shared.dirs.homes().set_closed(replica.topic_partition, replica.partition.extent());
-    cx.metadata.set_place(replica.topic_partition, Place::Opening);
+    cx.shared.dirs.assignments().set_closed(replica.topic_partition, replica.partition.extent());
+    cx.metadata.set_location(replica.topic_partition, PartitionLocation::Opening);
     Some(replica)
 }
 
@@ -717,10 +729,15 @@ fn lead_or_follow(cx: &mut Context<'_>, log_key: LogKey) {
     }
     let is_tiered = partition.tier.is_some();
     // A leader that resumes with a reopened log has lost its coordinator.
-    let is_new = has_changed || cx.metadata.place(topic_partition) != Some(Place::Leader(log_key));
-    cx.metadata.set_place(
+    let is_new = has_changed
+        || cx.metadata.location(topic_partition) != Some(PartitionLocation::Leader(log_key));
+    cx.metadata.set_location(
         topic_partition,
-        if leads { Place::Leader(log_key) } else { Place::Follower(log_key) },
+        if leads {
+            PartitionLocation::Leader(log_key)
+        } else {
+            PartitionLocation::Follower(log_key)
+        },
     );
     if is_tiered {
         cx.emit(Event::TierRole(log_key));

@@ -9,7 +9,7 @@ use ringlog_dirs::blocking::partition_dir;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::offline::Cause;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 
 use crate::context::Context;
 
@@ -100,8 +100,8 @@ impl Outages {
             return;
         }
         for (topic_partition, failed_at) in self.partitions.clone() {
-            let is_over = match cx.metadata.place(topic_partition) {
-                Some(Place::Leader(log_key) | Place::Follower(log_key)) => {
+            let is_over = match cx.metadata.location(topic_partition) {
+                Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
                     let failure = cx.logs.get(log_key).and_then(|it| it.partition.log.failure());
                     if let Some(&failure) = failure {
                         // A flush may have failed after the first error.
@@ -115,8 +115,10 @@ impl Outages {
                     }
                     self.has_space(cx, topic_partition) && cx.core.now() >= failed_at + QUIET_PERIOD
                 }
-                Some(Place::Opening | Place::Failed) => false,
-                Some(Place::OtherShard(_) | Place::NoReplica) | None => true,
+                Some(PartitionLocation::Opening | PartitionLocation::Failed) => false,
+                Some(PartitionLocation::OtherShard(_) | PartitionLocation::NoReplica) | None => {
+                    true
+                }
             };
             if is_over {
                 self.partitions.remove(&topic_partition);

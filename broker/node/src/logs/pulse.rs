@@ -8,7 +8,7 @@ use ringlog_ids::DirIndex;
 use ringlog_metadata::cluster::fitness::Writes;
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::process::Thread;
 use ringlog_wire::ErrorCode;
 
@@ -66,10 +66,12 @@ fn resign_where_replaced(cx: &mut Context<'_>) {
             image.partition(topic_partition.topic, topic_partition.index).is_some_and(|it| {
                 it.leader_epoch > partition.leader_epoch && it.leader != cx.shared.config.node_id
             });
-        if is_replaced && cx.metadata.place(topic_partition) == Some(Place::Leader(log_key)) {
+        if is_replaced
+            && cx.metadata.location(topic_partition) == Some(PartitionLocation::Leader(log_key))
+        {
             let mut advanced = Advanced::default();
             partition.fail(ErrorCode::NotLeaderOrFollower, &mut advanced);
-            cx.metadata.set_place(topic_partition, Place::Follower(log_key));
+            cx.metadata.set_location(topic_partition, PartitionLocation::Follower(log_key));
             cx.emit(Event::Resigned(log_key));
             cx.emit(Event::Advanced(log_key, advanced));
         }

@@ -9,7 +9,7 @@ use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::balance::{self, FREE_SHARE_WANTED};
 use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::api::broker_heartbeat::PartitionUsage;
 
 use crate::context::Context;
@@ -50,8 +50,8 @@ impl UsageMeter {
             let replica = cx.logs.get(log_key)?;
             let before = self.bytes_in.get(&log_key).copied().unwrap_or(0);
             let written = replica.counts.bytes_in.saturating_sub(before);
-            let is_wanted = cx.metadata.place(replica.topic_partition)
-                == Some(Place::Leader(log_key))
+            let is_wanted = cx.metadata.location(replica.topic_partition)
+                == Some(PartitionLocation::Leader(log_key))
                 || is_being_added(cx, replica.topic_partition);
             is_wanted.then(|| PartitionUsage {
                 topic_id: replica.topic_partition.topic,
@@ -87,9 +87,9 @@ fn redirect_copy(cx: &Context<'_>) {
         .filter(|it| it.partition.log.size_bytes() < room)
         .max_by_key(|it| it.partition.log.size_bytes());
     let Some(replica) = largest else { return };
-    let mut homes = dirs.homes();
+    let mut assignments = dirs.assignments();
     // The room does not count the bytes that another move has yet to copy.
-    if homes.all().all(|(_, it)| it.wanted == it.dir) {
-        homes.request(replica.topic_partition, target);
+    if assignments.all().all(|(_, it)| it.wanted == it.dir) {
+        assignments.request(replica.topic_partition, target);
     }
 }

@@ -369,8 +369,8 @@ impl Parts {
                 fetches.fetched(cx, request, pass, results, lacks_memory);
             }
             Message::Wake { request } => fetches.wake_fetch(cx, request),
-            Message::Moved(places) => {
-                places.into_iter().for_each(|(key, place)| fetches.session_moved(cx, key, place))
+            Message::Moved(moved) => {
+                moved.into_iter().for_each(|(key, index)| fetches.session_moved(cx, key, index))
             }
             Message::Handover(message) => fetches.hand_over(cx, from, *message),
             Message::Share(message) => self.shares.message(cx, fetches, from, *message),

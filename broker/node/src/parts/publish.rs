@@ -16,7 +16,7 @@ use ringlog_metadata::{Delta, TopicImage, TopicPartition, no_effect};
 use ringlog_metrics::change_log::{ChangeLog, record_elections};
 use ringlog_partition::replica::TopicName;
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::Uuid;
 
 use crate::context::Context;
@@ -165,15 +165,18 @@ fn add_topic(cx: &mut Context<'_>, topic: &TopicImage, changed: &BTreeSet<i32>) 
     let owners = cx.shared.cluster.placement.place(topic, changed, |it| is_saturated(cx, it));
     let name = TopicName { name: (&*topic.name).into(), id: topic.id };
     let shard = cx.metadata.shard;
-    let places = &mut cx.metadata.topics.add(Arc::new(name)).places;
-    let place = |index: usize| match owners[index] {
-        owner if owner == shard => Place::NoReplica,
-        owner => Place::OtherShard(owner),
+    let locations = &mut cx.metadata.topics.add(Arc::new(name)).locations;
+    let location = |index: usize| match owners[index] {
+        owner if owner == shard => PartitionLocation::NoReplica,
+        owner => PartitionLocation::OtherShard(owner),
     };
-    places.extend((places.len()..topic.partitions.len()).map(place));
+    locations.extend((locations.len()..topic.partitions.len()).map(location));
     for index in changed.iter().map(|index| *index as usize) {
-        if matches!(places.get(index), Some(Place::NoReplica | Place::OtherShard(_))) {
-            places[index] = place(index);
+        if matches!(
+            locations.get(index),
+            Some(PartitionLocation::NoReplica | PartitionLocation::OtherShard(_))
+        ) {
+            locations[index] = location(index);
         }
     }
 }
@@ -193,8 +196,8 @@ fn refresh_partitions(cx: &mut Context<'_>, delta: &Delta) {
 
 fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
     let Some(topic) = cx.metadata.topics.with_id(id).map(Arc::clone) else { return };
-    let log_keys = topic.places.iter().filter_map(|place| match *place {
-        Place::Leader(log_key) | Place::Follower(log_key) => Some(log_key),
+    let log_keys = topic.locations.iter().filter_map(|location| match *location {
+        PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key) => Some(log_key),
         _ => None,
     });
     let log_keys: Vec<LogKey> = log_keys.collect();

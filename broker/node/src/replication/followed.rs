@@ -12,7 +12,7 @@ use ringlog_net::link::backoff;
 use ringlog_partition::replica::schedule::Schedule;
 use ringlog_partition::replica::{FetchPosition, FollowerError, Partition};
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Landing};
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::{AppendError, BLOCK_BYTES};
@@ -90,7 +90,9 @@ pub fn partition_bytes_max(cx: &Context<'_>) -> i32 {
 
 /// The bytes per second at which this replica may catch up, if it is throttled.
 pub fn throttled_rate(cx: &Context<'_>, topic_partition: TopicPartition) -> Option<i64> {
-    let Some(Place::Follower(log_key)) = cx.metadata.place(topic_partition) else { return None };
+    let Some(PartitionLocation::Follower(log_key)) = cx.metadata.location(topic_partition) else {
+        return None;
+    };
     let replica = &cx.logs.get(log_key).filter(|it| it.partition.is_catching_up())?.partition;
     let node_id = cx.shared.config.node_id;
     let topic = &replica.topic.name;
@@ -108,7 +110,8 @@ impl Followed {
         cx: &'a Context<'_>,
         topic_partition: TopicPartition,
     ) -> Option<(LogKey, &'a Partition<LogMemory>)> {
-        let Some(Place::Follower(log_key)) = cx.metadata.place(topic_partition) else {
+        let Some(PartitionLocation::Follower(log_key)) = cx.metadata.location(topic_partition)
+        else {
             return None;
         };
         let partition = &cx.logs.get(log_key)?.partition;

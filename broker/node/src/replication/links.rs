@@ -10,7 +10,7 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::{Operation, Resource, Subject};
 use ringlog_partition::replica::pusher::LinkId;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::link::{API, Action, Entry, Push, Report, Terms};
@@ -94,8 +94,8 @@ impl Links {
         let mut by_owner = BTreeMap::<ShardId, Vec<Entry>>::new();
         for entry in entries {
             let topic_partition: TopicPartition = entry.stream.into();
-            let owner = match cx.metadata.place(topic_partition) {
-                Some(Place::OtherShard(shard)) => Some(shard),
+            let owner = match cx.metadata.location(topic_partition) {
+                Some(PartitionLocation::OtherShard(shard)) => Some(shard),
                 Some(_) => Some(cx.metadata.shard),
                 // The owner may already know a partition that this shard does not know yet.
                 None => cx

@@ -11,7 +11,7 @@ use ringlog_metadata::cluster::throttle::{Side, Throttle};
 use ringlog_partition::replica::pusher::{LinkId, PushAction, Pusher};
 use ringlog_partition::replica::{Partition, read_error};
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::{Cursor, ReadPlan};
 use ringlog_wire::ErrorCode;
@@ -74,9 +74,11 @@ pub fn leader_throttle<'a>(
 
 /// The key of a partition's open log, or the error that a Fetch request would get.
 fn log_key_of(cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
-    match cx.metadata.place(topic_partition) {
-        Some(Place::Leader(log_key) | Place::Follower(log_key)) => Ok(log_key),
-        Some(Place::Failed) => Err(ErrorCode::KafkaStorageError),
+    match cx.metadata.location(topic_partition) {
+        Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
+            Ok(log_key)
+        }
+        Some(PartitionLocation::Failed) => Err(ErrorCode::KafkaStorageError),
         Some(_) => Err(ErrorCode::NotLeaderOrFollower),
         None => Err(ErrorCode::UnknownTopicId),
     }

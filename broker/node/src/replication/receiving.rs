@@ -7,7 +7,7 @@ use ringlog_metadata::TopicPartition;
 use ringlog_net::link::Link;
 use ringlog_partition::replica::FetchPosition;
 use ringlog_partition::replica::receiver::Receiver;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Landing;
 use ringlog_wire::ErrorCode;
@@ -165,7 +165,8 @@ impl Receiving {
         let mut pushes = 0;
         for (stream, records) in self.decoder.peek(input).take(PREFETCHED_PUSHES) {
             pushes += 1;
-            if let Some(Place::Follower(log_key)) = cx.metadata.place(stream.into()) {
+            if let Some(PartitionLocation::Follower(log_key)) = cx.metadata.location(stream.into())
+            {
                 appends.push((log_key, records));
             }
         }

@@ -5,7 +5,7 @@ use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::IsrChange;
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
@@ -58,7 +58,7 @@ pub fn isr_change_refused(
     change: &IsrChange,
 ) {
     cx.counters.replication.isr_refusals += 1;
-    if let Some(Place::Leader(log_key)) = cx.metadata.place(topic_partition)
+    if let Some(PartitionLocation::Leader(log_key)) = cx.metadata.location(topic_partition)
         && let Some(replica) = cx.logs.get_mut(log_key)
     {
         replica.partition.isr_change_refused(change);

@@ -35,7 +35,7 @@ use ringlog_partition::fetch_session::Sessions;
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::{Advanced, SessionWatcher, TopicName, Watcher};
 use ringlog_partition::slab::{FetchKey, HandoverKey, LogKey, SessionKey, SharePartitionKey, Slab};
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::ReadPlan;
@@ -130,7 +130,7 @@ pub struct PendingFetch {
     principal: Option<Box<FetchPrincipal>>,
     /// Each topic, with the number of requested partitions that belong to it.
     topics: Groups,
-    fetches: Vec<(PartitionFetch, Result<Place, ErrorCode>)>,
+    fetches: Vec<(PartitionFetch, Result<PartitionLocation, ErrorCode>)>,
     results: Vec<Fetched>,
     /// The entries whose disk reads are still open in this pass.
     reading: BTreeMap<usize, Option<LongRead>>,
@@ -150,7 +150,7 @@ impl PendingFetch {
         origin: Origin,
         requester: Requester,
         isolation: Isolation,
-        fetches: Vec<(PartitionFetch, Result<Place, ErrorCode>)>,
+        fetches: Vec<(PartitionFetch, Result<PartitionLocation, ErrorCode>)>,
         bytes_max: usize,
     ) -> PendingFetch {
         PendingFetch {
@@ -428,11 +428,11 @@ impl Fetches {
                 cx.post(shard, Message::Wake { request })
             }
         }
-        for SessionWatcher { shard, session, place } in advanced.moved.drain(..) {
+        for SessionWatcher { shard, session, session_index } in advanced.moved.drain(..) {
             if shard == cx.metadata.shard {
-                self.session_moved(cx, session, place)
+                self.session_moved(cx, session, session_index)
             } else {
-                cx.outbox.moved.push(shard, (session, place))
+                cx.outbox.moved.push(shard, (session, session_index))
             }
         }
     }
@@ -514,7 +514,7 @@ impl Fetches {
     fn read_fetches(
         &mut self,
         cx: &mut Context<'_>,
-        fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
+        fetches: &[(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
         share: usize,
         whole: usize,
         requester: Requester,
@@ -525,19 +525,20 @@ impl Fetches {
         let mut colds = Vec::new();
         let mut remote = ByShard::default();
         let mut found = false;
-        for (at, (fetch, place)) in fetches.iter().enumerate() {
-            let result = match *place {
-                Ok(Place::OtherShard(shard)) => {
+        for (at, (fetch, location)) in fetches.iter().enumerate() {
+            let result = match *location {
+                Ok(PartitionLocation::OtherShard(shard)) => {
                     let bytes_max = fetch.bytes_max.min(whole - (share - left));
                     let fetch = PartitionFetch { bytes_max, ..*fetch };
                     remote.push(shard, fetch);
                     // This result stands only if the shard does not answer in time.
                     Fetched::error(&fetch, ErrorCode::ReplicaNotAvailable)
                 }
-                place => {
+                location => {
                     let bytes_max = fetch.bytes_max.min(left);
-                    let (result, cold) = self
-                        .fetch_partition(cx, fetch, place, requester, isolation, bytes_max, !found);
+                    let (result, cold) = self.fetch_partition(
+                        cx, fetch, location, requester, isolation, bytes_max, !found,
+                    );
                     // Skip the disk read if the response is already full.
                     let cold = cold.filter(|_| bytes_max > 0 || !found);
                     left = left.saturating_sub(result.bytes());
@@ -566,11 +567,15 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
-        let (_, place) = pending.fetches[at];
+        let (_, location) = pending.fetches[at];
         let result = &pending.results[at];
         let Tiered::Local(from) = result.tiered else { unreachable!("it is read from the disk") };
         let upto = result.readable(pending.isolation);
-        let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = place else { return };
+        let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
+            location
+        else {
+            return;
+        };
         match cold {
             Cold::Records(plan) => {
                 let purpose = ReadFor::Fetch { entry_ref, from, upto, bytes_max };
@@ -589,17 +594,23 @@ impl Fetches {
         &self,
         cx: &mut Context<'_>,
         fetch: &PartitionFetch,
-        place: Result<Place, ErrorCode>,
+        location: Result<PartitionLocation, ErrorCode>,
         requester: Requester,
         isolation: Isolation,
         bytes_max: usize,
         min_one: bool,
     ) -> (Fetched, Option<Cold>) {
         let error = |code| (Fetched::error(fetch, code), None);
-        let log_key = match place {
-            Ok(Place::Leader(log_key) | Place::Follower(log_key)) => log_key,
-            Ok(Place::Failed) => return error(ErrorCode::KafkaStorageError),
-            Ok(Place::Opening | Place::OtherShard(_) | Place::NoReplica) => {
+        let log_key = match location {
+            Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
+                log_key
+            }
+            Ok(PartitionLocation::Failed) => return error(ErrorCode::KafkaStorageError),
+            Ok(
+                PartitionLocation::Opening
+                | PartitionLocation::OtherShard(_)
+                | PartitionLocation::NoReplica,
+            ) => {
                 return error(ErrorCode::NotLeaderOrFollower);
             }
             Err(code) => return error(code),
@@ -639,7 +650,7 @@ impl Fetches {
             Ok(ReadPlan::Empty) => (0, None),
             Ok(ReadPlan::Memory { slices, .. }) => {
                 result.slices = slices;
-                let next = self.add_aborted(cx, fetch, place, isolation, &mut result);
+                let next = self.add_aborted(cx, fetch, location, isolation, &mut result);
                 (result.bytes(), next.map(Cold::Aborted))
             }
             Ok(plan) => (bytes_at_most(&plan, bytes_max), Some(Cold::Records(plan))),
@@ -742,8 +753,12 @@ impl Fetches {
     /// Begins or ends watching the partitions of fetch `key` that are here.
     fn watch_all(&mut self, cx: &mut Context<'_>, key: FetchKey, watcher: Watcher, begin: bool) {
         let Some(pending) = self.pending.get(key) else { return };
-        for (_, place) in &pending.fetches {
-            let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = *place else { continue };
+        for (_, location) in &pending.fetches {
+            let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
+                *location
+            else {
+                continue;
+            };
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
             if begin {
                 replica.partition.watch(watcher)
@@ -851,14 +866,14 @@ impl Fetches {
             session,
             fetches,
         } = part;
-        let place = |fetch: &PartitionFetch| {
+        let location = |fetch: &PartitionFetch| {
             let topic =
                 cx.metadata.topics.with_id(fetch.from.topic).ok_or(ErrorCode::UnknownTopicId)?;
-            topic.place(fetch.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)?.if_owned()
+            topic.location(fetch.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)?.if_owned()
         };
-        let places: Vec<_> = fetches.iter().map(place).collect();
+        let locations: Vec<_> = fetches.iter().map(location).collect();
         let origin = Origin::Shard { shard, request, pass, session, timeout_at };
-        let fetches = fetches.into_iter().zip(places).collect();
+        let fetches = fetches.into_iter().zip(locations).collect();
         let pending = PendingFetch::part(cx, origin, requester, isolation, fetches, bytes_max);
         let key = self.pending.insert(pending);
         self.fetch_pass(cx, key);
@@ -878,17 +893,19 @@ impl Fetches {
             .fetches
             .iter()
             .zip(&pending.results)
-            .filter(|((_, place), result)| {
-                let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = *place else {
+            .filter(|((_, location), result)| {
+                let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
+                    *location
+                else {
                     return false;
                 };
                 result.high_watermark >= 0 && self.marks(cx, log_key) != Some(result.marks())
             })
-            .map(|((fetch, _), _)| fetch.place)
+            .map(|((fetch, _), _)| fetch.session_index)
             .collect();
         match session {
             None => self.watch_all(cx, key, Watcher { shard, request }, true),
-            Some(session) => self.watch_places(cx, key, shard, session),
+            Some(session) => self.watch_partitions(cx, key, shard, session),
         }
         let Some(PendingFetch { results, machine, .. }) = self.remove(key) else { return };
         let lacks_memory = machine.pass().is_some_and(|pass| pass.lacks_memory);
@@ -902,7 +919,7 @@ impl Fetches {
 
     /// Registers another shard's session as a watcher of the partitions that fetch `key` has read
     /// here.
-    fn watch_places(
+    fn watch_partitions(
         &mut self,
         cx: &mut Context<'_>,
         key: FetchKey,
@@ -910,10 +927,14 @@ impl Fetches {
         session: SessionKey,
     ) {
         let Some(pending) = self.pending.get(key) else { return };
-        for (fetch, place) in &pending.fetches {
-            let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = *place else { continue };
+        for (fetch, location) in &pending.fetches {
+            let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
+                *location
+            else {
+                continue;
+            };
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
-            let watcher = SessionWatcher { shard, session, place: fetch.place };
+            let watcher = SessionWatcher { shard, session, session_index: fetch.session_index };
             replica.partition.watch_session(watcher);
         }
     }

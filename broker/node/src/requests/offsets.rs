@@ -12,7 +12,7 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::Isolation;
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::slab::{LogKey, OffsetLookupKey, ShareOffsetsKey, SharePartitionKey};
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_storage::ReadPlan;
 use ringlog_wire::api::list_offsets::{EARLIEST, EARLIEST_LOCAL, LATEST, MAX_TIMESTAMP};
@@ -52,7 +52,7 @@ struct PendingOffsets {
 struct Postponed {
     origin: Origin,
     lookups: Vec<OffsetLookup>,
-    places: Vec<Result<Place, ErrorCode>>,
+    locations: Vec<Result<PartitionLocation, ErrorCode>>,
     until: Instant,
 }
 
@@ -76,11 +76,11 @@ impl OffsetLookups {
         &mut self,
         cx: &mut Context<'_>,
         to: ReplyTo,
-        lookups: Vec<(OffsetLookup, Result<Place, ErrorCode>)>,
+        lookups: Vec<(OffsetLookup, Result<PartitionLocation, ErrorCode>)>,
         respond: Respond<Vec<OffsetFound>>,
     ) {
-        let (lookups, places) = lookups.into_iter().unzip();
-        self.look_up_offsets(cx, Origin::Client(to, respond, Arc::new(())), lookups, places);
+        let (lookups, locations) = lookups.into_iter().unzip();
+        self.look_up_offsets(cx, Origin::Client(to, respond, Arc::new(())), lookups, locations);
     }
 
     /// Begins a lookup in the log `log_key` for a share partition, which gets the result by an
@@ -96,7 +96,7 @@ impl OffsetLookups {
             cx,
             Origin::Share(share),
             vec![lookup],
-            vec![Ok(Place::Leader(log_key))],
+            vec![Ok(PartitionLocation::Leader(log_key))],
         );
     }
 
@@ -135,8 +135,8 @@ impl OffsetLookups {
         }
         self.postponed_count = 0;
         for mut request in std::mem::take(&mut self.postponed) {
-            for (lookup, place) in request.lookups.iter().zip(&mut request.places) {
-                opening::refresh_place(cx, lookup.topic_partition, place);
+            for (lookup, location) in request.lookups.iter().zip(&mut request.locations) {
+                opening::refresh_location(cx, lookup.topic_partition, location);
             }
             self.begin_or_postpone(cx, request);
         }
@@ -151,16 +151,17 @@ impl OffsetLookups {
         cx: &mut Context<'_>,
         origin: Origin,
         lookups: Vec<OffsetLookup>,
-        places: Vec<Result<Place, ErrorCode>>,
+        locations: Vec<Result<PartitionLocation, ErrorCode>>,
     ) {
         let until = cx.core.now() + opening::READ_WAIT_MAX;
-        self.begin_or_postpone(cx, Postponed { origin, lookups, places, until });
+        self.begin_or_postpone(cx, Postponed { origin, lookups, locations, until });
     }
 
     fn begin_or_postpone(&mut self, cx: &mut Context<'_>, request: Postponed) {
-        let mut entries = request.lookups.iter().zip(&request.places);
-        if entries.any(|(it, place)| {
-            *place == Ok(Place::Opening) && opening::will_lead(cx, it.topic_partition)
+        let mut entries = request.lookups.iter().zip(&request.locations);
+        if entries.any(|(it, location)| {
+            *location == Ok(PartitionLocation::Opening)
+                && opening::will_lead(cx, it.topic_partition)
         }) && cx.core.now() < request.until
             && self.postponed_count < POSTPONED_MAX
         {
@@ -168,16 +169,16 @@ impl OffsetLookups {
             self.postponed.push(request);
             return;
         }
-        let Postponed { origin, lookups, places, .. } = request;
+        let Postponed { origin, lookups, locations, .. } = request;
         let timed_out = |lookup| OffsetFound::error(lookup, ErrorCode::RequestTimedOut);
         let mut results: Vec<_> = lookups.iter().map(timed_out).collect();
         let mut if_not_found = vec![ErrorCode::None; lookups.len()];
         let mut remote = ByShard::default();
         let mut searches = Vec::new();
-        for (at, (lookup, place)) in lookups.iter().zip(&places).enumerate() {
-            match *place {
+        for (at, (lookup, location)) in lookups.iter().zip(&locations).enumerate() {
+            match *location {
                 Err(code) => results[at] = OffsetFound::error(lookup, code),
-                Ok(Place::Leader(log_key) | Place::Follower(log_key)) => {
+                Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
                     match self.offset_here(cx, lookup, log_key) {
                         Ok(Ok(found)) => results[at] = OffsetFound::of(lookup, found),
                         Ok(Err(search)) => {
@@ -189,11 +190,11 @@ impl OffsetLookups {
                         Err(code) => results[at] = OffsetFound::error(lookup, code),
                     }
                 }
-                Ok(Place::OtherShard(shard)) => remote.push(shard, *lookup),
-                Ok(Place::Opening | Place::NoReplica) => {
+                Ok(PartitionLocation::OtherShard(shard)) => remote.push(shard, *lookup),
+                Ok(PartitionLocation::Opening | PartitionLocation::NoReplica) => {
                     results[at] = OffsetFound::error(lookup, ErrorCode::NotLeaderOrFollower);
                 }
-                Ok(Place::Failed) => {
+                Ok(PartitionLocation::Failed) => {
                     results[at] = OffsetFound::error(lookup, ErrorCode::KafkaStorageError);
                 }
             }
@@ -234,7 +235,10 @@ impl OffsetLookups {
         let partition = &replica.partition;
         let leads = match partition.check_epoch(lookup.leader_epoch) {
             // A stalled broker resigns before its partitions learn of the new leader.
-            Ok(()) => cx.metadata.place(replica.topic_partition) != Some(Place::Follower(log_key)),
+            Ok(()) => {
+                cx.metadata.location(replica.topic_partition)
+                    != Some(PartitionLocation::Follower(log_key))
+            }
             Err(ErrorCode::NotLeaderOrFollower) => false,
             Err(code) => return Err(code),
         };
@@ -366,15 +370,15 @@ impl OffsetLookups {
         origin: Origin,
         lookups: Vec<OffsetLookup>,
     ) {
-        let place = |lookup: &OffsetLookup| {
-            let place = cx
+        let location = |lookup: &OffsetLookup| {
+            let location = cx
                 .metadata
-                .place(lookup.topic_partition)
+                .location(lookup.topic_partition)
                 .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            if matches!(origin, Origin::Shard(..)) { place.if_owned() } else { Ok(place) }
+            if matches!(origin, Origin::Shard(..)) { location.if_owned() } else { Ok(location) }
         };
-        let places = lookups.iter().map(place).collect();
-        self.look_up_offsets(cx, origin, lookups, places);
+        let locations = lookups.iter().map(location).collect();
+        self.look_up_offsets(cx, origin, lookups, locations);
     }
 
     /// Another shard has found its part.

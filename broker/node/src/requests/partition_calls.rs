@@ -21,7 +21,7 @@ use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::{Advanced, Partition, Role};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::producer::ProducerEntry;
 use ringlog_storage::transaction::Marker;
@@ -71,7 +71,7 @@ impl Pending {
 struct MarkerWrite {
     call_key: PartitionCallKey,
     entry: u32,
-    place: Place,
+    location: PartitionLocation,
     subrequest: WriteMarker,
 }
 
@@ -180,10 +180,10 @@ impl PartitionCalls {
         let version = markers.transaction_version;
         let source = MarkerSource::OwnCoordinator;
         let subrequest = |(topic, index): &(String, i32)| {
-            let (topic_partition, place) = cx.metadata.placed(topic, *index)?;
+            let (topic_partition, location) = cx.metadata.placed(topic, *index)?;
             Ok((
                 topic_partition,
-                place,
+                location,
                 PartitionRequest::WriteMarker(WriteMarker { marker, version, source }),
             ))
         };
@@ -202,14 +202,14 @@ impl PartitionCalls {
         request: PartitionCallKey,
         entries: &[RequestEntry],
     ) {
-        let subrequest = |item: &RequestEntry| match cx.metadata.place(item.topic_partition) {
+        let subrequest = |item: &RequestEntry| match cx.metadata.location(item.topic_partition) {
             // This shard's metadata may lag, so only the coordinator's metadata decides that a
             // topic is gone.
             None if matches!(item.subrequest, PartitionRequest::WriteMarker(_)) => {
                 Err(ErrorCode::NotLeaderOrFollower)
             }
             None => Err(ErrorCode::UnknownTopicOrPartition),
-            Some(place) => Ok((item.topic_partition, place.if_owned()?, item.subrequest)),
+            Some(location) => Ok((item.topic_partition, location.if_owned()?, item.subrequest)),
         };
         let subrequests = entries.iter().map(subrequest).collect();
         let origin = Origin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
@@ -271,43 +271,46 @@ impl PartitionCalls {
         for (entry, subrequest) in (0..).zip(subrequests) {
             let answer = match subrequest {
                 Err(code) => Some(Err(code)),
-                Ok((topic_partition, Place::OtherShard(shard), subrequest)) => {
+                Ok((topic_partition, PartitionLocation::OtherShard(shard), subrequest)) => {
                     remote.push(shard, RequestEntry { entry, topic_partition, subrequest });
                     None
                 }
-                Ok((_, place, PartitionRequest::WriteMarker(subrequest))) => {
+                Ok((_, location, PartitionRequest::WriteMarker(subrequest))) => {
                     self.pending.add_parts(key, 1);
                     self.postponed.push_back(MarkerWrite {
                         call_key: key,
                         entry,
-                        place,
+                        location,
                         subrequest,
                     });
                     None
                 }
-                Ok((topic_partition, Place::Opening, PartitionRequest::MeasureSize(_)))
-                    if cx.metadata.role(topic_partition) != Role::NoReplica =>
-                {
+                Ok((
+                    topic_partition,
+                    PartitionLocation::Opening,
+                    PartitionRequest::MeasureSize(_),
+                )) if cx.metadata.role(topic_partition) != Role::NoReplica => {
                     let size = cx
                         .shared
                         .dirs
-                        .homes()
+                        .assignments()
                         .get(topic_partition)
                         .map(|it| Answer::MeasureSize(it.closed));
                     Some(size.ok_or(ErrorCode::NotLeaderOrFollower))
                 }
-                Ok((_, place, PartitionRequest::MeasureSize(_))) => {
-                    Some(replica(cx, place).map(|(_, it)| Answer::MeasureSize(it.extent())))
+                Ok((_, location, PartitionRequest::MeasureSize(_))) => {
+                    Some(replica(cx, location).map(|(_, it)| Answer::MeasureSize(it.extent())))
                 }
-                Ok((_, place, PartitionRequest::FindEpochEnd(wanted))) => {
-                    Some(find_epoch_end(cx, place, wanted).map(Answer::FindEpochEnd))
+                Ok((_, location, PartitionRequest::FindEpochEnd(wanted))) => {
+                    Some(find_epoch_end(cx, location, wanted).map(Answer::FindEpochEnd))
                 }
-                Ok((_, place, PartitionRequest::ListProducers(_))) => {
-                    Some(self.list_producers(cx, place, &mut told).map(Answer::ListProducers))
+                Ok((_, location, PartitionRequest::ListProducers(_))) => {
+                    Some(self.list_producers(cx, location, &mut told).map(Answer::ListProducers))
                 }
-                Ok((_, place, PartitionRequest::DeleteRecords(wanted))) => {
-                    let deleted = delete_records(cx, place, wanted.before);
-                    if let (Ok(log_start), Place::Leader(log_key)) = (deleted, place) {
+                Ok((_, location, PartitionRequest::DeleteRecords(wanted))) => {
+                    let deleted = delete_records(cx, location, wanted.before);
+                    if let (Ok(log_start), PartitionLocation::Leader(log_key)) = (deleted, location)
+                    {
                         let deadline_ms = cx.core.steady_ms() + i64::from(wanted.timeout_ms);
                         self.await_followers(
                             log_key,
@@ -428,13 +431,16 @@ impl PartitionCalls {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        &MarkerWrite { call_key, entry, place, subrequest }: &MarkerWrite,
+        &MarkerWrite { call_key, entry, location, subrequest }: &MarkerWrite,
     ) -> Result<(), ErrorCode> {
         let WriteMarker { mut marker, version, source } = subrequest;
-        let log_key = match place {
-            Place::Leader(log_key) => log_key,
-            Place::Failed => return Err(ErrorCode::KafkaStorageError),
-            Place::Opening | Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica => {
+        let log_key = match location {
+            PartitionLocation::Leader(log_key) => log_key,
+            PartitionLocation::Failed => return Err(ErrorCode::KafkaStorageError),
+            PartitionLocation::Opening
+            | PartitionLocation::OtherShard(_)
+            | PartitionLocation::Follower(_)
+            | PartitionLocation::NoReplica => {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
         };
@@ -483,10 +489,10 @@ impl PartitionCalls {
     fn list_producers(
         &mut self,
         cx: &mut Context<'_>,
-        place: Place,
+        location: PartitionLocation,
         told: &mut usize,
     ) -> Result<Vec<ProducerState>, ErrorCode> {
-        let (log_key, partition) = replica(cx, place)?;
+        let (log_key, partition) = replica(cx, location)?;
         let producers = partition.log.producers();
         *told += producers.count();
         if *told > PRODUCERS_LISTED_MAX {
@@ -506,12 +512,14 @@ impl PartitionCalls {
 /// The key and the state of a leader or follower on this shard.
 fn replica<'a>(
     cx: &'a mut Context<'_>,
-    place: Place,
+    location: PartitionLocation,
 ) -> Result<(LogKey, &'a mut Partition<LogMemory>), ErrorCode> {
-    let log_key = match place {
-        Place::Leader(log_key) | Place::Follower(log_key) => log_key,
-        Place::Failed => return Err(ErrorCode::KafkaStorageError),
-        Place::Opening | Place::OtherShard(_) | Place::NoReplica => {
+    let log_key = match location {
+        PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key) => log_key,
+        PartitionLocation::Failed => return Err(ErrorCode::KafkaStorageError),
+        PartitionLocation::Opening
+        | PartitionLocation::OtherShard(_)
+        | PartitionLocation::NoReplica => {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
     };
@@ -521,20 +529,24 @@ fn replica<'a>(
 
 fn find_epoch_end(
     cx: &mut Context<'_>,
-    place: Place,
+    location: PartitionLocation,
     wanted: FindEpochEnd,
 ) -> Result<Option<EpochEnd>, ErrorCode> {
-    let (_, partition) = replica(cx, place)?;
+    let (_, partition) = replica(cx, location)?;
     partition.check_epoch(wanted.current_epoch)?;
     Ok(partition.end_of_epoch(wanted.epoch))
 }
 
 /// Deletes a leader's records before an offset, and returns the new log start offset.
-fn delete_records(cx: &mut Context<'_>, place: Place, before: i64) -> Result<i64, ErrorCode> {
-    if matches!(place, Place::Follower(_)) {
+fn delete_records(
+    cx: &mut Context<'_>,
+    location: PartitionLocation,
+    before: i64,
+) -> Result<i64, ErrorCode> {
+    if matches!(location, PartitionLocation::Follower(_)) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    let (log_key, partition) = replica(cx, place)?;
+    let (log_key, partition) = replica(cx, location)?;
     let mut advanced = Advanced::default();
     let log_start = partition.delete_records(before, &mut advanced)?;
     cx.emit(Event::Advanced(log_key, advanced));
@@ -542,12 +554,14 @@ fn delete_records(cx: &mut Context<'_>, place: Place, before: i64) -> Result<i64
     Ok(log_start)
 }
 
-fn is_marker<P>(subrequest: &Result<(P, Place, PartitionRequest), ErrorCode>) -> bool {
+fn is_marker<P>(subrequest: &Result<(P, PartitionLocation, PartitionRequest), ErrorCode>) -> bool {
     matches!(subrequest, Ok((_, _, PartitionRequest::WriteMarker(_))))
 }
 
 /// The error that an entry has until its result arrives. Only a marker can end without a result.
-fn if_unanswered<P>(subrequest: &Result<(P, Place, PartitionRequest), ErrorCode>) -> ErrorCode {
+fn if_unanswered<P>(
+    subrequest: &Result<(P, PartitionLocation, PartitionRequest), ErrorCode>,
+) -> ErrorCode {
     if is_marker(subrequest) { ErrorCode::RequestTimedOut } else { ErrorCode::UnknownServerError }
 }
 

@@ -41,7 +41,7 @@ use ringlog_partition::refused::early::{EarlyProducers, RequestedTopic, UnknownP
 use ringlog_partition::refused::gaps::Gaps;
 use ringlog_partition::replica::{Acks, Guard, Partition, Role, TopicName, Waiter, WaitsFor};
 use ringlog_partition::slab::{LogKey, ProduceKey, SharePartitionKey, Slab, VerificationKey};
-use ringlog_partition::topics::{Place, Topic};
+use ringlog_partition::topics::{PartitionLocation, Topic};
 use ringlog_partition::validate;
 use ringlog_partition::validate::{BatchContext, ProduceError};
 use ringlog_shard::ConnId;
@@ -259,8 +259,8 @@ pub fn congested_topic(cx: &Context<'_>, frame: &[u8], landed_body: Option<&[u8]
 }
 
 fn count_refusal(cx: &mut Context<'_>, to: TopicPartition) {
-    let place = cx.metadata.place(to).unwrap_or(Place::Failed);
-    cx.topic_counts(place, to.topic).refused();
+    let location = cx.metadata.location(to).unwrap_or(PartitionLocation::Failed);
+    cx.topic_counts(location, to.topic).refused();
 }
 
 /// What a batch of `bytes` has to wait for before the log `log_key` can take it. This first
@@ -517,8 +517,8 @@ impl Produces {
             entries: [Entry::waiting(to.index)].into(),
         };
         self.park(cx, pending, key, DEAD_LETTERS_TIMEOUT);
-        let owner = match cx.metadata.place(to) {
-            Some(Place::OtherShard(shard)) => shard,
+        let owner = match cx.metadata.location(to) {
+            Some(PartitionLocation::OtherShard(shard)) => shard,
             _ => cx.metadata.shard,
         };
         let forwarded = Forwarded {
@@ -614,17 +614,17 @@ impl Produces {
         }
         for partition in view.partitions() {
             let index = partition.index;
-            let place = topic.as_ref().and_then(|topic| topic.place(index));
+            let location = topic.as_ref().and_then(|topic| topic.location(index));
             let named =
                 RequestedTopic { name: view.name, id: view.topic_id, principal: request.principal };
             let records = state.params.records(partition.records).unwrap_or_default();
-            if place.is_none() {
+            if location.is_none() {
                 self.unknown.refused(named, index, records, cx.core.steady_ms());
             }
             state.params.is_overtaking =
-                place.is_some() && self.unknown.is_overtaking(named, index, records);
+                location.is_some() && self.unknown.is_overtaking(named, index, records);
             // The errors are in their order of precedence.
-            let entry = match (place, &state.error) {
+            let entry = match (location, &state.error) {
                 (_, Some(RequestError::Transaction(refusal))) => {
                     Entry::refused_for(index, refusal.clone())
                 }
@@ -638,8 +638,8 @@ impl Produces {
                     let refusal = ProduceError::new(ErrorCode::InvalidTopicException, why);
                     Entry::refused_for(index, refusal)
                 }
-                (Some(place), None) => {
-                    self.produce_partition(cx, state, place, to(index), partition.records)
+                (Some(location), None) => {
+                    self.produce_partition(cx, state, location, to(index), partition.records)
                 }
             };
             state.pending.entries.push(entry);
@@ -651,12 +651,12 @@ impl Produces {
         &mut self,
         cx: &mut Context<'_>,
         state: &mut RequestState<'_>,
-        place: Place,
+        location: PartitionLocation,
         to: TopicPartition,
         records: Option<&[u8]>,
     ) -> Entry {
         let entry = state.pending.entries.len() as u32;
-        if let Place::OtherShard(shard) = place {
+        if let PartitionLocation::OtherShard(shard) = location {
             let records = Self::records_for_shard(cx, state, records);
             let part =
                 ProducePart { entry, to, records, is_overtaking: state.params.is_overtaking };
@@ -664,7 +664,7 @@ impl Produces {
         } else {
             let incoming = IncomingBatch::received(to, cx.metadata.shard, state.key, entry);
             if let Err(refusal) =
-                self.append_or_queue(cx, incoming, Some(place), &mut state.params, records)
+                self.append_or_queue(cx, incoming, Some(location), &mut state.params, records)
             {
                 count_refusal(cx, to);
                 return Entry::refused_for(to.index, refusal);
@@ -738,13 +738,13 @@ impl Produces {
         &mut self,
         cx: &mut Context<'_>,
         incoming: IncomingBatch,
-        place: Option<Place>,
+        location: Option<PartitionLocation>,
         params: &mut AppendParams,
         records: Option<&[u8]>,
     ) -> Result<(), ProduceError> {
         let tried = match self.queues.reason(incoming.to) {
             Some(reason) => Err(NotAppended::Wait(reason)),
-            None => self.append_if_leader(cx, incoming, place, params, records),
+            None => self.append_if_leader(cx, incoming, location, params, records),
         };
         match tried {
             Ok(()) => Ok(()),
@@ -762,20 +762,22 @@ impl Produces {
         &mut self,
         cx: &mut Context<'_>,
         incoming: IncomingBatch,
-        place: Option<Place>,
+        location: Option<PartitionLocation>,
         params: &mut AppendParams,
         records: Option<&[u8]>,
     ) -> Result<(), NotAppended> {
         let is_outdated =
             |log_key| matches!(incoming.stage, Stage::Verified(log, _) if log != log_key);
-        let log_key = match place {
-            Some(Place::Leader(log_key)) if !is_outdated(log_key) => log_key,
-            Some(Place::Opening) if will_lead(cx, incoming.to) => {
+        let log_key = match location {
+            Some(PartitionLocation::Leader(log_key)) if !is_outdated(log_key) => log_key,
+            Some(PartitionLocation::Opening) if will_lead(cx, incoming.to) => {
                 return Err(NotAppended::Wait(Wait::Log));
             }
             _ => {
-                let code = match place {
-                    Some(Place::Failed) if cx.metadata.role(incoming.to) == Role::Leader => {
+                let code = match location {
+                    Some(PartitionLocation::Failed)
+                        if cx.metadata.role(incoming.to) == Role::Leader =>
+                    {
                         ErrorCode::KafkaStorageError
                     }
                     _ => ErrorCode::NotLeaderOrFollower,
@@ -931,10 +933,10 @@ impl Produces {
         prefetch::for_parts(cx, &parts);
         for ProducePart { entry, to, records, is_overtaking } in parts {
             params.is_overtaking = is_overtaking;
-            let place = cx.metadata.place(to);
+            let location = cx.metadata.location(to);
             let incoming = IncomingBatch::received(to, from, request, entry);
             if let Err(refusal) =
-                self.append_or_queue(cx, incoming, place, &mut params, Some(&records))
+                self.append_or_queue(cx, incoming, location, &mut params, Some(&records))
             {
                 // With acks=0, the first refusal closes the connection.
                 match on_behalf {

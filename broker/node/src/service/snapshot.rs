@@ -13,7 +13,7 @@ use ringlog_metrics::snapshot::{Figures, HeldBack, MemoryUse, ReplicaCounts, Rep
 use ringlog_metrics::{
     Detail, DiskKindOf, PartitionFigures, Snapshot, TopicCounters, TopicFigures, Totals,
 };
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{fetch, produce};
 
@@ -38,12 +38,12 @@ pub fn snapshot(
     let [mut logs_opening, mut logs_failed, mut logs_lost, mut logs_open] = [0; 4];
     for id in cx.metadata.topics.ids() {
         let Some(topic) = cx.metadata.topics.with_id(id) else { continue };
-        for place in &topic.places {
-            match place {
-                Place::Opening => logs_opening += 1,
-                Place::Failed => logs_failed += 1,
+        for location in &topic.locations {
+            match location {
+                PartitionLocation::Opening => logs_opening += 1,
+                PartitionLocation::Failed => logs_failed += 1,
                 // The log will be reopened soon, and serves no requests until then.
-                Place::Leader(log_key) | Place::Follower(log_key)
+                PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)
                     if failed.binary_search(log_key).is_ok() =>
                 {
                     logs_failed += 1;
@@ -52,8 +52,8 @@ pub fn snapshot(
                     let is_lost = failure.is_some_and(|failure| failure.is_flush());
                     *(if is_lost { &mut logs_lost } else { &mut logs_open }) += 1;
                 }
-                Place::Leader(_) | Place::Follower(_) => logs_open += 1,
-                Place::OtherShard(_) | Place::NoReplica => {}
+                PartitionLocation::Leader(_) | PartitionLocation::Follower(_) => logs_open += 1,
+                PartitionLocation::OtherShard(_) | PartitionLocation::NoReplica => {}
             }
         }
     }
@@ -150,7 +150,9 @@ pub fn answer_about_groups(cx: &mut Context<'_>, parts: &mut Parts, query: Group
 
 /// The end of a partition as ListOffsets tells it to a consumer, if this shard leads it.
 fn end_offset(cx: &Context<'_>, topic_partition: TopicPartition) -> Option<i64> {
-    let Place::Leader(log_key) = cx.metadata.place(topic_partition)? else { return None };
+    let PartitionLocation::Leader(log_key) = cx.metadata.location(topic_partition)? else {
+        return None;
+    };
     let partition = &cx.logs.get(log_key)?.partition;
     let is_known = !partition.is_high_watermark_stale();
     is_known.then(|| partition.readable_offset(Isolation::Uncommitted))

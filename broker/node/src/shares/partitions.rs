@@ -19,7 +19,7 @@ use ringlog_metadata::group_config::{OffsetReset, ShareSettings};
 use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_metrics::shares::ShareFigures;
 use ringlog_partition::slab::{LogKey, SharePartitionKey, ShareRequestKey, Slab, next_key};
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 use rustc_hash::FxHashMap;
@@ -66,8 +66,10 @@ pub struct SharePartitions {
 
 /// The log of a partition that this shard leads.
 fn log_key_of(cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKey, ErrorCode> {
-    match cx.metadata.place(topic_partition) {
-        Some(Place::Leader(log_key)) if cx.logs.get(log_key).is_some_and(|it| !it.deleted) => {
+    match cx.metadata.location(topic_partition) {
+        Some(PartitionLocation::Leader(log_key))
+            if cx.logs.get(log_key).is_some_and(|it| !it.deleted) =>
+        {
             let partition = &cx.logs.get(log_key).expect("it was just found").partition;
             if partition.log.is_failed() {
                 Err(ErrorCode::KafkaStorageError)
@@ -75,7 +77,7 @@ fn log_key_of(cx: &Context<'_>, topic_partition: TopicPartition) -> Result<LogKe
                 partition.check_epoch(-1).map(|()| log_key)
             }
         }
-        Some(Place::Failed) => Err(ErrorCode::KafkaStorageError),
+        Some(PartitionLocation::Failed) => Err(ErrorCode::KafkaStorageError),
         Some(_) => Err(ErrorCode::NotLeaderOrFollower),
         None => Err(ErrorCode::UnknownTopicOrPartition),
     }

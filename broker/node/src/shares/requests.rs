@@ -20,7 +20,7 @@ use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_partition::gather::ByShard;
 use ringlog_partition::slab::{SharePartitionKey, ShareRequestKey, Slab, next_key};
 use ringlog_partition::tier::read_cache::EXPECTED_MS;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_acknowledge::{SESSION_CLOSE, SESSION_OPEN};
@@ -519,8 +519,8 @@ fn leave_queues(
 fn close(cx: &mut Context<'_>, session: &Arc<Session>) {
     let mut changes = ByShard::default();
     for topic_partition in cx.shared.share_sessions.close(session) {
-        match cx.metadata.place(topic_partition) {
-            Some(Place::OtherShard(shard)) => {
+        match cx.metadata.location(topic_partition) {
+            Some(PartitionLocation::OtherShard(shard)) => {
                 changes.push(shard, (topic_partition, Change::Release))
             }
             Some(_) => changes.push(cx.metadata.shard, (topic_partition, Change::Release)),

@@ -15,7 +15,7 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::group_config::ShareSettings;
 use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_partition::slab::{LogKey, SharePartitionKey, ShareRequestKey};
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::panics::{Panic, contain};
 use ringlog_wire::ErrorCode;
@@ -450,7 +450,8 @@ impl LocalSharePartition {
 
     /// Adds delivered bytes to the metrics.
     fn count(&self, cx: &mut Context<'_>, fetched: &Fetched, bytes: u64) {
-        cx.topic_counts(Place::Leader(self.log_key), self.name.topic).bytes_out += bytes;
+        cx.topic_counts(PartitionLocation::Leader(self.log_key), self.name.topic).bytes_out +=
+            bytes;
         cx.counters.traffic.bytes_out += bytes;
         if fetched.tiered == Tiered::Bucket {
             cx.counters.tier_reads.served_bytes += bytes;

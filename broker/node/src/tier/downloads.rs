@@ -9,7 +9,7 @@ use ringlog_partition::replica::Advanced;
 use ringlog_partition::tier::bucket::BucketError;
 use ringlog_partition::tier::read_cache::{Download, Fault};
 use ringlog_partition::tier::settings::TierSettings;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::{AppendChunk, Slice};
 
 use crate::context::{Context, caches};
@@ -121,8 +121,8 @@ pub fn tick(cx: &mut Context<'_>) {
     }
     let metadata = &*cx.metadata;
     let logs = &*cx.logs;
-    cx.downloads.forget_damage_below(|topic_partition| match metadata.place(topic_partition) {
-        Some(Place::Leader(log_key) | Place::Follower(log_key)) => {
+    cx.downloads.forget_damage_below(|topic_partition| match metadata.location(topic_partition) {
+        Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
             logs.get(log_key).map_or(i64::MAX, |replica| replica.partition.earliest_offset())
         }
         _ => i64::MAX,
@@ -131,8 +131,8 @@ pub fn tick(cx: &mut Context<'_>) {
 
 /// Wakes the fetches, the searches and the streams of a partition.
 fn wake(cx: &mut Context<'_>, topic_partition: TopicPartition) {
-    let Some(Place::Leader(log_key) | Place::Follower(log_key)) =
-        cx.metadata.place(topic_partition)
+    let Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
+        cx.metadata.location(topic_partition)
     else {
         return;
     };

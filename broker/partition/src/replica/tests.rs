@@ -325,7 +325,7 @@ fn a_closed_session_does_not_replace_the_watcher_of_its_successor() {
     let mut bench = Bench::new(Durability::Written);
     let watcher = |generation: u64| {
         let session = SessionKey::from_u64(generation << 33 | 5);
-        SessionWatcher { shard: ShardId(0), session, place: 0 }
+        SessionWatcher { shard: ShardId(0), session, session_index: 0 }
     };
     for generation in [1, 3, 2] {
         bench.partition.watch_session(watcher(generation));

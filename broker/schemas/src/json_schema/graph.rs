@@ -166,7 +166,7 @@ fn main_url() -> Url {
 
 /// A value in a document.
 #[derive(Clone)]
-struct Place<'a> {
+struct JsonLocation<'a> {
     value: &'a Value,
     /// Where the value is, for errors.
     path: String,
@@ -175,12 +175,12 @@ struct Place<'a> {
     draft: Draft,
 }
 
-impl<'a> Place<'a> {
-    fn child(&self, name: &str, value: &'a Value) -> Place<'a> {
-        Place { value, path: format!("{}/{name}", self.path), ..self.clone() }
+impl<'a> JsonLocation<'a> {
+    fn child(&self, name: &str, value: &'a Value) -> JsonLocation<'a> {
+        JsonLocation { value, path: format!("{}/{name}", self.path), ..self.clone() }
     }
 
-    fn get(&self, keyword: &str) -> Option<Place<'a>> {
+    fn get(&self, keyword: &str) -> Option<JsonLocation<'a>> {
         self.value.get(keyword).map(|value| self.child(keyword, value))
     }
 
@@ -192,7 +192,7 @@ impl<'a> Place<'a> {
         self.get(keyword).map(|it| it.parse()).transpose()
     }
 
-    fn members(&self, keyword: &str) -> Result<BTreeMap<String, Place<'a>>, Invalid> {
+    fn members(&self, keyword: &str) -> Result<BTreeMap<String, JsonLocation<'a>>, Invalid> {
         let Some(place) = self.get(keyword) else { return Ok(BTreeMap::new()) };
         let members = place.value.as_object().ok_or_else(|| place.is_not("an object"))?;
         Ok(members.iter().map(|(name, value)| (name.clone(), place.child(name, value))).collect())
@@ -212,7 +212,7 @@ impl<'a> Place<'a> {
 struct Link<'a> {
     node: NodeId,
     target: String,
-    place: Place<'a>,
+    place: JsonLocation<'a>,
 }
 
 #[derive(Default)]
@@ -220,7 +220,7 @@ struct Loader<'a> {
     nodes: Vec<Node>,
     loaded: HashMap<*const Value, NodeId>,
     /// The documents, and the schemas that have an `$id` or an anchor.
-    named: HashMap<Url, Place<'a>>,
+    named: HashMap<Url, JsonLocation<'a>>,
     documents: HashMap<Url, Value>,
     links: Vec<Link<'a>>,
 }
@@ -228,7 +228,7 @@ struct Loader<'a> {
 impl<'a> Loader<'a> {
     fn document(&mut self, value: &'a Value, url: Url, name: &str) -> Result<NodeId, Invalid> {
         let draft = value["$schema"].as_str().and_then(Draft::from_url).unwrap_or(Draft::V7);
-        let place = Place { value, path: format!("{name}#"), base: url.clone(), draft };
+        let place = JsonLocation { value, path: format!("{name}#"), base: url.clone(), draft };
         self.documents.insert(url.clone(), value.clone());
         self.named.insert(url, place.clone());
         self.schema(place)
@@ -257,7 +257,7 @@ impl<'a> Loader<'a> {
         let document = &self.named[&url];
         let pointer = percent_decode_str(fragment).decode_utf8_lossy();
         let found = if let Some(value) = document.value.pointer(&pointer) {
-            Place { value, path: format!("{}{pointer}", document.path), ..document.clone() }
+            JsonLocation { value, path: format!("{}{pointer}", document.path), ..document.clone() }
         } else {
             url = document.value["$id"].as_str().and_then(|id| url.join(id).ok()).unwrap_or(url);
             url.set_fragment(Some(fragment));
@@ -266,7 +266,7 @@ impl<'a> Loader<'a> {
         self.schema(found)
     }
 
-    fn schema(&mut self, mut place: Place<'a>) -> Result<NodeId, Invalid> {
+    fn schema(&mut self, mut place: JsonLocation<'a>) -> Result<NodeId, Invalid> {
         match place.value {
             Value::Bool(true) => return Ok(ANYTHING),
             Value::Bool(false) => return Ok(NOTHING),
@@ -300,7 +300,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Notes the names by which a `$ref` can reach a schema. An `$id` also becomes its base.
-    fn note_names(&mut self, place: &mut Place<'a>) {
+    fn note_names(&mut self, place: &mut JsonLocation<'a>) {
         let id = place.value[if place.draft == Draft::V4 { "id" } else { "$id" }].as_str();
         let id = id.map(|it| it.trim_end_matches('#').to_string());
         let anchors = ["$anchor", "$dynamicAnchor"]
@@ -314,7 +314,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    fn constraints(&mut self, place: &Place<'a>) -> Result<Vec<Node>, Invalid> {
+    fn constraints(&mut self, place: &JsonLocation<'a>) -> Result<Vec<Node>, Invalid> {
         let keywords = Rc::new(self.keywords(place)?);
         let typed = |kind| Node::Typed(kind, Rc::clone(&keywords));
         let mut nodes = Vec::new();
@@ -346,7 +346,7 @@ impl<'a> Loader<'a> {
         Ok(nodes)
     }
 
-    fn keywords(&mut self, place: &Place<'a>) -> Result<Keywords, Invalid> {
+    fn keywords(&mut self, place: &JsonLocation<'a>) -> Result<Keywords, Invalid> {
         let [first_items, other_items] = if place.value["items"].is_array() {
             ["items", "additionalItems"]
         } else {
@@ -394,18 +394,22 @@ impl<'a> Loader<'a> {
     /// The schema for the items or properties that have none of their own.
     fn others(
         &mut self,
-        place: &Place<'a>,
+        place: &JsonLocation<'a>,
         keyword: &str,
         fallback: &str,
     ) -> Result<NodeId, Invalid> {
         Ok(self.one(place, keyword)?.or(self.one(place, fallback)?).unwrap_or(ANYTHING))
     }
 
-    fn one(&mut self, place: &Place<'a>, keyword: &str) -> Result<Option<NodeId>, Invalid> {
+    fn one(&mut self, place: &JsonLocation<'a>, keyword: &str) -> Result<Option<NodeId>, Invalid> {
         place.get(keyword).map(|it| self.schema(it)).transpose()
     }
 
-    fn list(&mut self, place: &Place<'a>, keyword: &str) -> Result<Option<Vec<NodeId>>, Invalid> {
+    fn list(
+        &mut self,
+        place: &JsonLocation<'a>,
+        keyword: &str,
+    ) -> Result<Option<Vec<NodeId>>, Invalid> {
         let Some(list) = place.get(keyword) else { return Ok(None) };
         let items = list.value.as_array().ok_or_else(|| list.is_not("an array"))?;
         let items = items.iter().enumerate().map(|(index, it)| list.child(&index.to_string(), it));
@@ -414,7 +418,7 @@ impl<'a> Loader<'a> {
 
     fn members(
         &mut self,
-        place: &Place<'a>,
+        place: &JsonLocation<'a>,
         keyword: &str,
     ) -> Result<BTreeMap<String, NodeId>, Invalid> {
         place.members(keyword)?.into_iter().map(|(name, it)| Ok((name, self.schema(it)?))).collect()
@@ -426,7 +430,7 @@ impl<'a> Loader<'a> {
     }
 }
 
-fn limits(place: &Place) -> Result<BTreeMap<&'static str, f64>, Invalid> {
+fn limits(place: &JsonLocation) -> Result<BTreeMap<&'static str, f64>, Invalid> {
     let mut limits = BTreeMap::new();
     for &keyword in IMPLIED_TYPES.iter().flat_map(|(kind, _)| kind.limits().as_flattened()) {
         let limit = match (keyword.strip_prefix("exclusive"), &place.value[keyword]) {

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{Plan, Server};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, free_ports};
 
 use crate::prober::Prober;
@@ -41,7 +41,7 @@ impl fmt::Display for Kind {
 /// How to start a broker. Starting twice with the same setup restarts it on the same data.
 pub struct Setup<'a> {
     /// Where the programs are.
-    pub place: &'a Place,
+    pub workspace: &'a Workspace,
     /// Which broker.
     pub kind: Kind,
     /// Its folder: configuration, log file and `data`.
@@ -60,10 +60,10 @@ pub struct Setup<'a> {
 
 impl<'a> Setup<'a> {
     /// A broker with its default settings on free ports.
-    pub fn new(place: &'a Place, kind: Kind, folder: &'a Path) -> Self {
+    pub fn new(workspace: &'a Workspace, kind: Kind, folder: &'a Path) -> Self {
         let port = free_ports(PORTS).port();
         Self {
-            place,
+            workspace,
             kind,
             folder,
             port,
@@ -78,8 +78,8 @@ impl<'a> Setup<'a> {
     pub fn start(&self) -> Result<Server, Failure> {
         let kafka = match self.kind {
             Kind::Ringlog { shards } => return start_ringlog(self, shards),
-            Kind::Kafka if self.is_measured => Kafka::fetch(self.place)?,
-            Kind::Kafka => Kafka::fetch(self.place)?.unmeasured(),
+            Kind::Kafka if self.is_measured => Kafka::fetch(self.workspace)?,
+            Kind::Kafka => Kafka::fetch(self.workspace)?.unmeasured(),
         };
         kafka.start(self.folder, self.port, self.cpus, self.settings)
     }
@@ -106,7 +106,7 @@ impl<'a> Setup<'a> {
 }
 
 fn start_ringlog(setup: &Setup<'_>, shards: u16) -> Result<Server, Failure> {
-    let mut command = vec![setup.place.binaries().join("ringlog").display().to_string()];
+    let mut command = vec![setup.workspace.binaries().join("ringlog").display().to_string()];
     command.extend(["--shards".to_string(), shards.to_string()]);
     let is_set = |prefix| setup.settings.iter().any(|setting| setting.starts_with(prefix));
     if !is_set("log.dirs=") {

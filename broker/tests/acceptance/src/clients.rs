@@ -28,7 +28,7 @@ use clap::ValueEnum;
 use program::{CheckResults, Line, Outcome, Program, Suite, Visit};
 use report::Results;
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 
 use crate::broker::{Kind, Setup};
@@ -100,7 +100,7 @@ struct Shown {
 }
 
 struct Clients<'a> {
-    place: &'a Place,
+    workspace: &'a Workspace,
     kafka: &'a Kafka,
     programs: Vec<Program>,
     suite: Suite,
@@ -116,16 +116,16 @@ struct Combination<'a> {
 }
 
 /// Runs all clients against all configurations. Returns an error if anything failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let suite = arguments.suite();
     let only = program::named(&arguments.check)?;
     if let Some(check) = only.iter().find(|check| Suite::of(check) != suite) {
         return Err(format!("--secure runs all checks of security and no others: {check}").into());
     }
     let kinds = kinds_of(arguments);
-    let kafka = Kafka::fetch(place)?;
-    let programs = install::programs(place, &kafka, &arguments.client)?;
-    let clients = Clients { place, kafka: &kafka, programs, suite, only };
+    let kafka = Kafka::fetch(workspace)?;
+    let programs = install::programs(workspace, &kafka, &arguments.client)?;
+    let clients = Clients { workspace, kafka: &kafka, programs, suite, only };
     let mut problems = Vec::new();
     let mut runs = Vec::new();
     for (kind, shown) in kinds.iter().zip(clients.all_combinations(&kinds)) {
@@ -135,17 +135,17 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         runs.push(shown.reported);
     }
     match arguments.server {
-        ServerName::Kafka => answers::keep(place, suite, &runs[0], arguments.check.is_empty())?,
-        ServerName::Ringlog => problems.extend(compared(place, arguments, &kinds, &runs)?),
+        ServerName::Kafka => answers::keep(workspace, suite, &runs[0], arguments.check.is_empty())?,
+        ServerName::Ringlog => problems.extend(compared(workspace, arguments, &kinds, &runs)?),
     }
     let names = kinds.iter().map(ToString::to_string).collect();
     let results = Results::of(suite, &clients.programs, names, &runs);
     println!("\n{}", results.markdown());
     match (arguments.server, arguments.write_readme) {
         (ServerName::Kafka, _) => problems.extend(results.regressions(&Results::default())),
-        (ServerName::Ringlog, true) => results.write(place)?,
+        (ServerName::Ringlog, true) => results.write(workspace)?,
         (ServerName::Ringlog, false) => {
-            problems.extend(results.regressions(&Results::listed(place, suite)?));
+            problems.extend(results.regressions(&Results::listed(workspace, suite)?));
         }
     }
     if problems.is_empty() {
@@ -170,13 +170,13 @@ pub fn settings() -> Vec<&'static str> {
 
 /// Returns a message for each unexpected difference between Ringlog's answers and Kafka's.
 fn compared(
-    place: &Place,
+    workspace: &Workspace,
     arguments: &Arguments,
     kinds: &[Kind],
     runs: &[BTreeMap<String, CheckResults>],
 ) -> Result<Vec<String>, Failure> {
-    let of_kafka = answers::of_kafka(place, arguments.suite())?;
-    let listed = answers::differences(place, arguments.suite())?;
+    let of_kafka = answers::of_kafka(workspace, arguments.suite())?;
+    let listed = answers::differences(workspace, arguments.suite())?;
     let mut is_seen = vec![false; listed.len()];
     let mut problems = Vec::new();
     for (kind, reported) in kinds.iter().zip(runs) {
@@ -213,15 +213,15 @@ impl Combination<'_> {
     }
 
     fn folder(&self) -> Result<TemporaryFolder, Failure> {
-        TemporaryFolder::new(self.clients.place.work(), &format!("clients-{}", self.index))
+        TemporaryFolder::new(self.clients.workspace.work(), &format!("clients-{}", self.index))
     }
 
     /// Like [`Combination::run`], for the checks of [`secure`].
     fn run_secure(&self) -> Result<Shown, Failure> {
-        let place = self.clients.place;
+        let workspace = self.clients.workspace;
         let folder = self.folder()?;
-        let setup = Setup::new(place, *self.kind, folder.path());
-        let site = secure::Site::new(place, self.kind, setup.port)?;
+        let setup = Setup::new(workspace, *self.kind, folder.path());
+        let site = secure::Site::new(workspace, self.kind, setup.port)?;
         let settings = site.settings();
         let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
         let setup = Setup { settings: &settings, is_measured: false, ..setup };
@@ -229,7 +229,7 @@ impl Combination<'_> {
         site.admit_user()?;
         let visit =
             Visit { address: setup.address(), folder: folder.path(), only: &self.clients.only };
-        let reported = self.run_programs(|program| secure::run(place, &site, program, &visit));
+        let reported = self.run_programs(|program| secure::run(workspace, &site, program, &visit));
         server.stop()?;
         Ok(Shown { reported, problems: Vec::new() })
     }
@@ -239,7 +239,7 @@ impl Combination<'_> {
     fn run(&self) -> Result<Shown, Failure> {
         let folder = self.folder()?;
         let settings = settings();
-        let setup = Setup::new(self.clients.place, *self.kind, folder.path());
+        let setup = Setup::new(self.clients.workspace, *self.kind, folder.path());
         let setup = Setup { settings: &settings, ..setup };
         let mut server = setup.start()?;
         let mut problems = Vec::new();

@@ -41,7 +41,7 @@ use harness::{Cluster, Options, Topology};
 use ringlog_loadgen::interrupt;
 use ringlog_testkit::Failure;
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 use crate::promises::Promises;
 
@@ -91,36 +91,36 @@ pub enum Experiment {
 }
 
 /// Runs an experiment. Returns an error if a check failed.
-pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, experiment: &Experiment) -> Result<(), Failure> {
     let mut promises = Promises::default();
     let (name, outcome) = match experiment {
-        Experiment::Up(topology) => return up(place, topology),
-        Experiment::Clients(it) => ("clients", clients::run(place, it, &mut promises)),
-        Experiment::Migrate => ("migrate", migrate::run(place, &mut promises)),
-        Experiment::Replace(it) => ("replace", replace::run(place, it, &mut promises)),
-        Experiment::Upgrade(it) => ("upgrade", upgrade::run(place, it, &mut promises)),
-        Experiment::Grow => ("grow", grow::run(place, &mut promises)),
-        Experiment::Drain(it) => ("drain", drain::run(place, it, &mut promises)),
-        Experiment::Failover(it) => ("failover", failover::run(place, it, &mut promises)),
-        Experiment::Scale(it) => ("scale", failover::scale(place, it, &mut promises)),
-        Experiment::Image => ("image", image::run(place, &mut promises)),
-        Experiment::Saturation(it) => ("saturation", saturation::run(place, it, &mut promises)),
-        Experiment::Chaos(it) => ("chaos", chaos::run(place, it, &mut promises)),
-        Experiment::LateMarker => ("late-marker", late_marker::run(place, &mut promises)),
-        Experiment::Bench(it) => (it.name(), bench::run(place, it, &mut promises)),
-        Experiment::Monitoring(it) => ("monitoring", monitoring::run(place, it, &mut promises)),
-        Experiment::Repair(it) => ("repair", repair::run(place, it, &mut promises)),
-        Experiment::Stalls(it) => ("stalls", stalls::run(place, it, &mut promises)),
-        Experiment::Versions => ("versions", versions::run(place, &mut promises)),
-        Experiment::BadInput => ("bad-input", bad_input::run(place, &mut promises)),
-        Experiment::LogDirs => ("log-dirs", log_dirs::run(place, &mut promises)),
+        Experiment::Up(topology) => return up(workspace, topology),
+        Experiment::Clients(it) => ("clients", clients::run(workspace, it, &mut promises)),
+        Experiment::Migrate => ("migrate", migrate::run(workspace, &mut promises)),
+        Experiment::Replace(it) => ("replace", replace::run(workspace, it, &mut promises)),
+        Experiment::Upgrade(it) => ("upgrade", upgrade::run(workspace, it, &mut promises)),
+        Experiment::Grow => ("grow", grow::run(workspace, &mut promises)),
+        Experiment::Drain(it) => ("drain", drain::run(workspace, it, &mut promises)),
+        Experiment::Failover(it) => ("failover", failover::run(workspace, it, &mut promises)),
+        Experiment::Scale(it) => ("scale", failover::scale(workspace, it, &mut promises)),
+        Experiment::Image => ("image", image::run(workspace, &mut promises)),
+        Experiment::Saturation(it) => ("saturation", saturation::run(workspace, it, &mut promises)),
+        Experiment::Chaos(it) => ("chaos", chaos::run(workspace, it, &mut promises)),
+        Experiment::LateMarker => ("late-marker", late_marker::run(workspace, &mut promises)),
+        Experiment::Bench(it) => (it.name(), bench::run(workspace, it, &mut promises)),
+        Experiment::Monitoring(it) => ("monitoring", monitoring::run(workspace, it, &mut promises)),
+        Experiment::Repair(it) => ("repair", repair::run(workspace, it, &mut promises)),
+        Experiment::Stalls(it) => ("stalls", stalls::run(workspace, it, &mut promises)),
+        Experiment::Versions => ("versions", versions::run(workspace, &mut promises)),
+        Experiment::BadInput => ("bad-input", bad_input::run(workspace, &mut promises)),
+        Experiment::LogDirs => ("log-dirs", log_dirs::run(workspace, &mut promises)),
     };
     outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
-    promises.report(place, &Machine::read(place)?, &format!("cluster-{name}"))
+    promises.report(workspace, &Machine::read(workspace)?, &format!("cluster-{name}"))
 }
 
-fn up(place: &Place, topology: &Topology) -> Result<(), Failure> {
-    let cluster = Cluster::start(place, topology, Options::default())?;
+fn up(workspace: &Workspace, topology: &Topology) -> Result<(), Failure> {
+    let cluster = Cluster::start(workspace, topology, Options::default())?;
     println!("--bootstrap-server {}", cluster.bootstrap());
     println!("--join {}", cluster.controller_addresses());
     println!("logs and data, until Ctrl-C: {}", cluster.folder().display());

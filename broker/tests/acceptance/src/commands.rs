@@ -10,8 +10,8 @@ use std::process::{Command, Stdio};
 
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Child;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually, process, wait_until};
 use serde_json::Value;
 
@@ -27,21 +27,21 @@ const CONSUMER: &str = "consumer.ConsoleConsumer";
 const GROUPS: &str = "consumer.group.ConsumerGroupCommand";
 
 /// Runs the experiment. Returns an error if a fact differs.
-pub fn run(place: &Place) -> Result<(), Failure> {
-    let machine = Machine::read(place)?;
-    let kafka = Kafka::fetch(place)?;
+pub fn run(workspace: &Workspace) -> Result<(), Failure> {
+    let machine = Machine::read(workspace)?;
+    let kafka = Kafka::fetch(workspace)?;
     let kinds = [Kind::Ringlog { shards: 2 }, Kind::Kafka];
     let mut promises = Promises::default();
     for (kind, name) in kinds.into_iter().zip(["on Ringlog", "on Apache Kafka"]) {
         println!("{name}");
         promises.part = name;
-        let temporary = TemporaryFolder::new(place.work(), "commands")?;
+        let temporary = TemporaryFolder::new(workspace.work(), "commands")?;
         let folder = temporary.path();
         let arguments = &["--http-listen", "none", "--memory", "256M"];
-        let setup = Setup::new(place, kind, folder);
+        let setup = Setup::new(workspace, kind, folder);
         let setup = Setup { settings: &SETTINGS, arguments, is_measured: false, ..setup };
         let server = setup.start()?;
-        let ringlog = place.binaries().join("ringlog");
+        let ringlog = workspace.binaries().join("ringlog");
         let address = setup.address().to_string();
         let mut suite = Suite { kafka: &kafka, ringlog, address, folder, promises: &mut promises };
         let time = suite.messages()?;
@@ -50,7 +50,7 @@ pub fn run(place: &Place) -> Result<(), Failure> {
         suite.resets(time)?;
         server.stop()?;
     }
-    promises.report(place, &machine, "commands")
+    promises.report(workspace, &machine, "commands")
 }
 
 struct Suite<'a> {
@@ -181,8 +181,8 @@ impl Suite<'_> {
             let [time, partition, offset, key, value] =
                 ["timestamp", "partition", "offset", "key", "value"].map(|name| word(&it[name]));
             let header = fields(&it["headers"][0], &["name", "value"]).replace(' ', ":");
-            let place = format!("Partition:{partition}\tOffset:{offset}");
-            format!("CreateTime:{time}\t{place}\t{header}\t{key}\t{value}")
+            let workspace = format!("Partition:{partition}\tOffset:{offset}");
+            format!("CreateTime:{time}\t{workspace}\t{header}\t{key}\t{value}")
         });
         let printed = printed.lines().filter(|line| line.starts_with("CreateTime"));
         self.same(

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 use ringlog_testkit::load::{Latency, Loadgen, Running};
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server};
 use ringlog_testkit::table::Spread;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, now_ms, process, wait_until};
 
 use crate::broker::{Kind, Setup};
@@ -68,19 +68,19 @@ struct Pair {
 }
 
 /// Runs the experiment. Returns an error if a check failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let machine = Machine::read(place)?;
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
+    let machine = Machine::read(workspace)?;
     process::pin_to(LOAD_CPU)?;
     let mut promises = Promises::default();
     if arguments.pairs > 0 {
-        measure_pairs(place, arguments, &mut promises)?;
+        measure_pairs(workspace, arguments, &mut promises)?;
     }
-    sustained::measure(place, &arguments.sustained, &arguments.broker, &mut promises)?;
-    promises.report(place, &machine, "compaction")
+    sustained::measure(workspace, &arguments.sustained, &arguments.broker, &mut promises)?;
+    promises.report(workspace, &machine, "compaction")
 }
 
 fn measure_pairs(
-    place: &Place,
+    workspace: &Workspace,
     arguments: &Arguments,
     promises: &mut Promises,
 ) -> Result<(), Failure> {
@@ -88,7 +88,7 @@ fn measure_pairs(
     let mut pairs = Vec::<Pair>::new();
     for number in 1..=arguments.pairs {
         let alone_first = pairs.last().filter(|_| number.is_multiple_of(2)).map(|last| last.time);
-        let pair = measure_pair(place, arguments, number.into(), alone_first)?;
+        let pair = measure_pair(workspace, arguments, number.into(), alone_first)?;
         println!(
             "pair {number}: p99 {:.0} µs alone, {:.0} µs during {:.1?} of compaction",
             pair.alone.p99_us, pair.compacting.p99_us, pair.time
@@ -120,17 +120,17 @@ fn measure_pairs(
 /// With `alone_first`, the producer runs alone for that long before the compaction. Otherwise it
 /// does so afterwards, for as long as the compaction took, up to [`ALONE_MAX`].
 fn measure_pair(
-    place: &Place,
+    workspace: &Workspace,
     arguments: &Arguments,
     seed: u64,
     alone_first: Option<Duration>,
 ) -> Result<Pair, Failure> {
-    let folder = TemporaryFolder::new(place.work(), "compaction")?;
+    let folder = TemporaryFolder::new(workspace.work(), "compaction")?;
     let setup = Setup {
         cpus: SERVER_CPU,
         settings: &["log.cleaner.backoff.ms=100", "log.segment.delete.delay.ms=0"],
         arguments: &arguments.broker.iter().map(String::as_str).collect::<Vec<_>>(),
-        ..Setup::new(place, Kind::Ringlog { shards: 1 }, folder.path())
+        ..Setup::new(workspace, Kind::Ringlog { shards: 1 }, folder.path())
     };
     let server = setup.start()?;
     let mut connection = Connection::open(server.address)?;
@@ -149,7 +149,7 @@ fn measure_pair(
     let last = data.file(TOPIC, last.ok_or("no segment is closed")?, "log");
     let inode = || last.metadata().map(|metadata| metadata.ino()).ok();
 
-    let loadgen = Loadgen::new(place.binaries(), Some(LOAD_CPU));
+    let loadgen = Loadgen::new(workspace.binaries(), Some(LOAD_CPU));
     let producer = Producer { loadgen, server: &server, data: &data, rate: arguments.rate };
     let alone = alone_first.map(|time| producer.run_alone(time)).transpose()?;
     producer.warm_up()?;

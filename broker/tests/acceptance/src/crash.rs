@@ -16,9 +16,9 @@ use fastrand::Rng;
 use ringlog_loadgen::net::control::Control;
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::load::{Loadgen, Report, Running};
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Subprocess;
 use ringlog_testkit::table::{Spread, Table};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 use ringlog_wire::api::list_offsets::LATEST;
 use serde_json::Value;
@@ -82,18 +82,18 @@ pub struct Load<'a> {
 }
 
 /// Runs the experiment. Returns an error if a check failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let kind =
         if arguments.kafka { Kind::Kafka } else { Kind::Ringlog { shards: arguments.shards } };
-    let folder = TemporaryFolder::new(place.work(), "crash")?;
+    let folder = TemporaryFolder::new(workspace.work(), "crash")?;
     let mut flags = vec!["--io", &arguments.io];
     if arguments.no_journal {
         flags.extend(["--journal-size", "0"]);
     }
-    let setup = Setup { arguments: &flags, ..Setup::new(place, kind, folder.path()) };
+    let setup = Setup { arguments: &flags, ..Setup::new(workspace, kind, folder.path()) };
     let mut random = Rng::with_seed(arguments.seed);
     let mut server = setup.start()?;
-    let mut load = Load::create(place, server.address, folder.path(), arguments.partitions)?;
+    let mut load = Load::create(workspace, server.address, folder.path(), arguments.partitions)?;
     load.await_serving(&mut server)?;
     let prober = (!arguments.kafka).then(|| setup.probe(None)).transpose()?;
     let mut restarts = Vec::new();
@@ -120,7 +120,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
 impl<'a> Load<'a> {
     /// Creates the topic at the broker with this address. The producers' logs go into `folder`.
     pub fn create(
-        place: &Place,
+        workspace: &Workspace,
         address: SocketAddr,
         folder: &'a Path,
         partitions: u32,
@@ -132,7 +132,7 @@ impl<'a> Load<'a> {
             reports: Vec::new(),
         };
         let producers = (0..PRODUCERS).map(producer).collect();
-        let loadgen = Loadgen::new(place.binaries(), None);
+        let loadgen = Loadgen::new(workspace.binaries(), None);
         Ok(Load { address, folder, loadgen, partitions, rate: 20_000, producers })
     }
 

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{self, Subprocess};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, free_ports, http};
 
 use crate::cluster::harness::{require, words};
@@ -107,31 +107,31 @@ impl Device {
 }
 
 /// Runs the parts. Returns an error if a check failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let has_card = arguments.parts.contains(&Device::Card);
     require(!has_card || arguments.arm64.is_none(), "--arm64 needs --parts without card")?;
     let architecture = if arguments.arm64.is_some() { &ARM64 } else { &X86_64 };
-    let debian = place.cache().join(format!("debian-{}", architecture.debian_name));
-    let mut download = Command::new(place.root().join("broker/tests/vm/download.sh"));
+    let debian = workspace.cache().join(format!("debian-{}", architecture.debian_name));
+    let mut download = Command::new(workspace.root().join("broker/tests/vm/download.sh"));
     process::output_of(download.arg(architecture.debian_name).arg(&debian))?;
     if has_card {
         sandbox::enter(Vec::new())?;
     }
-    let image = TemporaryFolder::new(place.work(), "devices")?;
-    let mut build = Command::new(place.root().join("broker/tests/vm/build.sh"));
-    let ringlog = arguments.arm64.clone().unwrap_or_else(|| place.binaries().join("ringlog"));
+    let image = TemporaryFolder::new(workspace.work(), "devices")?;
+    let mut build = Command::new(workspace.root().join("broker/tests/vm/build.sh"));
+    let ringlog = arguments.arm64.clone().unwrap_or_else(|| workspace.binaries().join("ringlog"));
     build.arg(debian).arg(ringlog).arg(image.path());
     let mut promises = Promises::default();
     promises.note("kernel", process::output_of(&mut build)?.trim().into());
     for device in &arguments.parts {
         promises.part = device.name();
-        let folder = TemporaryFolder::new(place.work(), device.name())?;
+        let folder = TemporaryFolder::new(workspace.work(), device.name())?;
         let mut guest = Guest::boot(architecture, image.path(), folder.path(), *device)?;
         let outcome = if *device == Device::Card {
             card::run(&guest, arguments.seed, &mut promises)
                 .map_err(|why| guest.emulator.failure(&format!("has failed: {why}")))
         } else {
-            kill_under_load(place, &mut guest, folder.path(), arguments, &mut promises)
+            kill_under_load(workspace, &mut guest, folder.path(), arguments, &mut promises)
         };
 
         let console = guest.emulator.log_text().to_lowercase();
@@ -141,18 +141,18 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         outcome?;
         guest.emulator.kill()?;
     }
-    promises.report(place, &Machine::read(place)?, "devices")
+    promises.report(workspace, &Machine::read(workspace)?, "devices")
 }
 
 fn kill_under_load(
-    place: &Place,
+    workspace: &Workspace,
     guest: &mut Guest,
     folder: &Path,
     arguments: &Arguments,
     promises: &mut Promises,
 ) -> Result<(), Failure> {
     let mut random = Rng::with_seed(arguments.seed);
-    let mut load = Load::create(place, guest.broker, folder, PARTITIONS)?;
+    let mut load = Load::create(workspace, guest.broker, folder, PARTITIONS)?;
     load.rate = RATE;
     let prober = Prober::start(&[guest.broker], vec![guest.http], None)?;
     for _ in 0..arguments.kills {

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 
 const PAGES: [&str; 4] = [
@@ -168,29 +168,29 @@ impl Drop for Terminal {
 }
 
 /// Fills `folder` with `clone`, where the commands run, and `bin`, which comes first on the `PATH`.
-fn prepare(place: &Place, folder: &Path) -> Result<(), Failure> {
+fn prepare(workspace: &Workspace, folder: &Path) -> Result<(), Failure> {
     fs::create_dir(folder.join("bin"))?;
     let clone = folder.join("clone");
-    if !place.is_built() {
+    if !workspace.is_built() {
         let mut git = Command::new("git");
-        return process::output_of(git.arg("clone").arg(place.root()).arg(clone)).map(drop);
+        return process::output_of(git.arg("clone").arg(workspace.root()).arg(clone)).map(drop);
     }
     fs::create_dir_all(clone.join("target"))?;
-    std::os::unix::fs::symlink(place.binaries(), clone.join("target/release"))?;
+    std::os::unix::fs::symlink(workspace.binaries(), clone.join("target/release"))?;
     let cargo = folder.join("bin/cargo");
     fs::write(&cargo, CARGO)?;
     Ok(fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755))?)
 }
 
 /// Follows all pages.
-pub fn run(place: &Place) -> Result<(), Failure> {
-    let folder = TemporaryFolder::new(place.work(), "documents")?;
+pub fn run(workspace: &Workspace) -> Result<(), Failure> {
+    let folder = TemporaryFolder::new(workspace.work(), "documents")?;
     let folder = folder.path();
-    prepare(place, folder)?;
+    prepare(workspace, folder)?;
     for page in PAGES {
         let mut shell = Terminal::open(folder, "shell.log")?;
         let mut server = None;
-        let steps = steps_of(&fs::read_to_string(place.root().join(page))?);
+        let steps = steps_of(&fs::read_to_string(workspace.root().join(page))?);
         for step in steps.into_iter().chain([Step::NewTerminal]) {
             match step {
                 Step::Run(commands, expected) => {

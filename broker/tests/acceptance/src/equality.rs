@@ -16,8 +16,8 @@ use std::fs;
 use history::{Contents, History, JUMP_MS, ROLLS, SEGMENT_MS, Step};
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Server;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually, now_ms, wait_until};
 use swap::Stage;
 use view::{ReadBatch, View};
@@ -119,15 +119,15 @@ struct Equality {
 }
 
 /// Runs the experiment. Returns an error if the brokers differ.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let machine = Machine::read(place)?;
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
+    let machine = Machine::read(workspace)?;
     let ringlog = Kind::Ringlog { shards: 2 };
-    let folder = TemporaryFolder::new(place.work(), "equality")?;
+    let folder = TemporaryFolder::new(workspace.work(), "equality")?;
     let folders = ["kafka", "ringlog"].map(|name| folder.path().join(name));
     let setup = |index: usize, kind| Setup {
         settings: &SETTINGS,
         is_measured: false,
-        ..Setup::new(place, kind, &folders[index])
+        ..Setup::new(workspace, kind, &folders[index])
     };
     let tested = if arguments.kafka { Kind::Kafka } else { ringlog };
     let setups = [setup(0, Kind::Kafka), setup(1, tested)];
@@ -169,7 +169,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         promises.row(what, count.to_string(), "> 0".into(), *count > 0);
     }
     promises.exactly("differences", equality.differences, 0);
-    promises.report(place, &machine, "equality")
+    promises.report(workspace, &machine, "equality")
 }
 
 impl Equality {

@@ -30,7 +30,7 @@ use harness::{Harness, Pace};
 use programs::Programs;
 use ringlog_testkit::Failure;
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 use crate::broker::Kind;
 use crate::clients::install::Python;
@@ -76,16 +76,16 @@ const PARTS: [(&str, Part); 4] = [
 ];
 
 /// Runs the parts. Returns an error if a check failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let kind = match arguments.server {
         ServerName::Kafka => Kind::Kafka,
         ServerName::Ringlog => Kind::Ringlog { shards: arguments.shards },
     };
     let pace = pace(arguments);
     let mut harness = Harness {
-        place,
+        workspace,
         kind,
-        programs: Programs::install(place, Python::CURRENT)?,
+        programs: Programs::install(workspace, Python::CURRENT)?,
         pace,
         random: Rng::with_seed(arguments.seed),
         promises: Promises::default(),
@@ -99,7 +99,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     }
     let Harness { promises, kind, .. } = harness;
     let experiment = if kind == Kind::Kafka { "exactly-once-kafka" } else { "exactly-once" };
-    promises.report(place, &Machine::read(place)?, experiment)
+    promises.report(workspace, &Machine::read(workspace)?, experiment)
 }
 
 fn pace(arguments: &Arguments) -> Pace {

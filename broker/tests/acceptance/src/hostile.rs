@@ -21,8 +21,8 @@ mod socket;
 use harness::{Harness, Pace};
 use ringlog_testkit::load::Loadgen;
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::LOAD_CPU;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
 use crate::promises::Promises;
@@ -58,17 +58,17 @@ const PARTS: [(&str, Part); 8] = [
 ];
 
 /// Runs the parts. Returns an error if a check failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let pace = pace(arguments);
-    let machine = Machine::read(place)?;
+    let machine = Machine::read(workspace)?;
     if machine.cores < 2 {
         return Err("expected two cores, one for the broker and one for the load".into());
     }
     socket::allow_many()?;
     process::pin_to(LOAD_CPU)?;
     let mut harness = Harness {
-        place,
-        loadgen: Loadgen::new(place.binaries(), Some(LOAD_CPU)),
+        workspace,
+        loadgen: Loadgen::new(workspace.binaries(), Some(LOAD_CPU)),
         pace,
         seed: arguments.seed,
         promises: Promises::default(),
@@ -81,7 +81,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         harness.promises.part = name;
         part(&mut harness).map_err(|failure| format!("{name}: {failure}"))?;
     }
-    harness.promises.report(place, &machine, "hostile")
+    harness.promises.report(workspace, &machine, "hostile")
 }
 
 fn pace(arguments: &Arguments) -> Pace {

@@ -15,8 +15,8 @@ use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::Loadgen;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::metrics::Page;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Server;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, eventually, free_ports, http};
 
 use crate::broker::{Kind, Setup};
@@ -55,28 +55,28 @@ enum Part {
 }
 
 /// Runs the parts. Returns an error if a check failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     if arguments.parts.contains(&Part::SlowPartitions) {
-        Kafka::fetch(place)?;
+        Kafka::fetch(workspace)?;
     }
     if arguments.parts.iter().any(|part| !matches!(part, Part::Crossing | Part::ManyPartitions)) {
         sandbox::enter(Vec::new())?;
     }
-    let machine = Machine::read(place)?;
+    let machine = Machine::read(workspace)?;
     let mut promises = Promises::default();
     for part in &arguments.parts {
         let outcome = match part {
-            Part::Crossing => crossing::count(place, &arguments.shards, &mut promises),
-            Part::ThrottledDisks => disks::throttle(place, &mut promises),
-            Part::SlowPartitions => slow_partitions::count(place, &mut promises),
+            Part::Crossing => crossing::count(workspace, &arguments.shards, &mut promises),
+            Part::ThrottledDisks => disks::throttle(workspace, &mut promises),
+            Part::SlowPartitions => slow_partitions::count(workspace, &mut promises),
             Part::ManyPartitions => {
-                many_partitions::measure(place, arguments.topics, &mut promises)
+                many_partitions::measure(workspace, arguments.topics, &mut promises)
             }
-            Part::FrozenDisk => disks::freeze(place, &mut promises),
+            Part::FrozenDisk => disks::freeze(workspace, &mut promises),
         };
         outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
     }
-    promises.report(place, &machine, "large-machine")
+    promises.report(workspace, &machine, "large-machine")
 }
 
 /// A running broker whose shards are not pinned to cores.
@@ -89,7 +89,7 @@ struct Broker {
 impl Broker {
     /// Starts a broker and waits until it is ready. Its log file goes into `folder`.
     fn start(
-        place: &Place,
+        workspace: &Workspace,
         folder: &Path,
         shards: u16,
         log_dirs: &[impl AsRef<Path>],
@@ -101,11 +101,11 @@ impl Broker {
         let setup = Setup {
             settings: &[&format!("log.dirs={log_dirs}")],
             arguments: &words(&flags),
-            ..Setup::new(place, Kind::Ringlog { shards }, folder)
+            ..Setup::new(workspace, Kind::Ringlog { shards }, folder)
         };
         let server = setup.start()?;
         eventually(|| require(http::get(http, "/ready")?.0 == 200, "the broker is not ready"))?;
-        Ok(Broker { server, http, loadgen: Loadgen::new(place.binaries(), None) })
+        Ok(Broker { server, http, loadgen: Loadgen::new(workspace.binaries(), None) })
     }
 
     fn metrics(&self) -> Result<Page, Failure> {

@@ -6,8 +6,8 @@ use std::process::Command;
 use ringlog_testkit::load::Running;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::metrics::Page;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually};
 
 use crate::cluster::harness::{Cluster, Kind, Options, Quorum, Topology, require, words};
@@ -26,32 +26,33 @@ pub struct Arguments {
 }
 
 /// Runs the suite.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let mut promises = Promises::default();
     if arguments.java {
-        java::run(place, &mut promises)?;
+        java::run(workspace, &mut promises)?;
     } else {
-        failover(place, &mut promises)?;
-        compare(place)?;
-        self_test(place)?;
+        failover(workspace, &mut promises)?;
+        compare(workspace)?;
+        self_test(workspace)?;
     }
-    promises.report(place, &Machine::read(place)?, "loadgen")
+    promises.report(workspace, &Machine::read(workspace)?, "loadgen")
 }
 
-fn loadgen(place: &Place, line: &str) -> Command {
+fn loadgen(workspace: &Workspace, line: &str) -> Command {
     let mut command = process::tethered("");
-    command.arg(place.binaries().join("ringlog-loadgen")).args(words(line));
+    command.arg(workspace.binaries().join("ringlog-loadgen")).args(words(line));
     command
 }
 
 /// Kills one of three nodes under producers and groups that use several topics.
-fn failover(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+fn failover(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "failover";
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
-    let mut cluster = Cluster::start(place, &topology, Options::default())?;
+    let mut cluster = Cluster::start(workspace, &topology, Options::default())?;
     let line = "run fanout --topics 3 --partitions 4 --producers 3 --groups 2 --consumers 2 \
                 --rate 300 --messages 3000 --commit-ms 500 --drain 600 --verify --json";
-    let running = Running::start(loadgen(place, line).args(["--bootstrap", &cluster.bootstrap()]))?;
+    let running =
+        Running::start(loadgen(workspace, line).args(["--bootstrap", &cluster.bootstrap()]))?;
     let page = cluster.http_address(1);
     eventually(|| require(Page::scrape(page)?.sum(MESSAGES, &[]) > 200.0, "no load has arrived"))?;
     cluster.kill_broker(1)?;
@@ -69,8 +70,8 @@ fn failover(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
 }
 
 /// Checks which nodes `compare` starts, and that it leaves only its results.
-fn compare(place: &Place) -> Result<(), Failure> {
-    let folder = TemporaryFolder::new(place.work(), "compare")?;
+fn compare(workspace: &Workspace) -> Result<(), Failure> {
+    let folder = TemporaryFolder::new(workspace.work(), "compare")?;
     for (options, is_good, expected) in [
         ("--vary replication=push,fetch --output page", true, "| io-backend "),
         ("--vary replication=push,fetch --nodes 1", false, "needs more than one node"),
@@ -92,12 +93,12 @@ fn compare(place: &Place) -> Result<(), Failure> {
             "compare bulk --rounds 1 --rate 1k --duration 1s --with partitions=4 {options}"
         );
         let (was_good, text) =
-            process::everything_of(loadgen(place, &line).current_dir(folder.path()))?;
+            process::everything_of(loadgen(workspace, &line).current_dir(folder.path()))?;
         require(was_good == is_good && text.contains(expected), format!("{line}:\n{text}"))?;
     }
     let line = "compare production --rounds 1 --rate 1k --duration 1s --vary tls=off,on \
                 --with verify=true --output page/production";
-    let text = process::output_of(loadgen(place, line).current_dir(folder.path()))?;
+    let text = process::output_of(loadgen(workspace, line).current_dir(folder.path()))?;
     require(text.contains("The runs differed in TLS (false → true)."), text)?;
     let page = std::fs::read_to_string(folder.path().join("page/index.html"))?;
     require(page.contains("3 brokers, 1 topic, 4 partitions, 3 replicas"), "it ran on one node")?;
@@ -105,12 +106,13 @@ fn compare(place: &Place) -> Result<(), Failure> {
 }
 
 /// Checks that the self-test uses two directories, and leaves nothing in them.
-fn self_test(place: &Place) -> Result<(), Failure> {
-    let folder = TemporaryFolder::new(place.work(), "self-test")?;
+fn self_test(workspace: &Workspace) -> Result<(), Failure> {
+    let folder = TemporaryFolder::new(workspace.work(), "self-test")?;
     let disks = ["a", "b"].map(|name| folder.path().join(name));
     disks.iter().try_for_each(std::fs::create_dir)?;
     let line = "self-test single --duration 1 --data-dir a,b --with fixed-batches=true";
-    let (is_good, text) = process::everything_of(loadgen(place, line).current_dir(folder.path()))?;
+    let (is_good, text) =
+        process::everything_of(loadgen(workspace, line).current_dir(folder.path()))?;
     require(is_good && text.contains("writing to b") && text.contains("| ####"), text)?;
     let is_empty = |disk: &std::path::PathBuf| disk.read_dir().is_ok_and(|it| it.count() == 0);
     require(disks.iter().all(is_empty), "the self-test has left files behind")

@@ -67,7 +67,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use ringlog_testkit::Failure;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 /// Acceptance suites for Ringlog.
 #[derive(Parser)]
@@ -132,31 +132,31 @@ enum Suite {
 }
 
 fn run(arguments: Arguments) -> Result<(), Failure> {
-    let place = Place::find(arguments.work, arguments.binaries)?;
+    let workspace = Workspace::find(arguments.work, arguments.binaries)?;
     if !matches!(arguments.suite, Suite::Documents | Suite::Oracle | Suite::Record(_)) {
-        place.build(&["ringlog", "ringlog-loadgen"])?;
+        workspace.build(&["ringlog", "ringlog-loadgen"])?;
     }
     match arguments.suite {
-        Suite::Crash(arguments) => crash::run(&place, &arguments),
-        Suite::PowerCuts(arguments) => power_cuts::run(&place, &arguments),
-        Suite::Clients(arguments) => clients::run(&place, &arguments),
-        Suite::Cluster(experiment) => cluster::run(&place, &experiment),
-        Suite::Tier(arguments) => tier::run(&place, &arguments),
-        Suite::Queues(arguments) => queues::run(&place, &arguments),
-        Suite::Registry(part) => registry::run(&place, &part),
-        Suite::SchemaFormats(arguments) => schema_formats::run(&place, &arguments),
-        Suite::Year(arguments) => year::run(&place, &arguments),
-        Suite::Hostile(arguments) => hostile::run(&place, &arguments),
-        Suite::ExactlyOnce(arguments) => exactly_once::run(&place, &arguments),
-        Suite::Equality(arguments) => equality::run(&place, &arguments),
-        Suite::Compaction(arguments) => compaction::run(&place, &arguments),
-        Suite::Commands => commands::run(&place),
-        Suite::Documents => documents::run(&place),
-        Suite::Oracle => oracle::run(&place),
-        Suite::Loadgen(arguments) => loadgen::run(&place, &arguments),
-        Suite::LargeMachine(arguments) => large_machine::run(&place, &arguments),
-        Suite::Devices(arguments) => devices::run(&place, &arguments),
-        Suite::Soak(arguments) => soak::run(&place, &arguments),
+        Suite::Crash(arguments) => crash::run(&workspace, &arguments),
+        Suite::PowerCuts(arguments) => power_cuts::run(&workspace, &arguments),
+        Suite::Clients(arguments) => clients::run(&workspace, &arguments),
+        Suite::Cluster(experiment) => cluster::run(&workspace, &experiment),
+        Suite::Tier(arguments) => tier::run(&workspace, &arguments),
+        Suite::Queues(arguments) => queues::run(&workspace, &arguments),
+        Suite::Registry(part) => registry::run(&workspace, &part),
+        Suite::SchemaFormats(arguments) => schema_formats::run(&workspace, &arguments),
+        Suite::Year(arguments) => year::run(&workspace, &arguments),
+        Suite::Hostile(arguments) => hostile::run(&workspace, &arguments),
+        Suite::ExactlyOnce(arguments) => exactly_once::run(&workspace, &arguments),
+        Suite::Equality(arguments) => equality::run(&workspace, &arguments),
+        Suite::Compaction(arguments) => compaction::run(&workspace, &arguments),
+        Suite::Commands => commands::run(&workspace),
+        Suite::Documents => documents::run(&workspace),
+        Suite::Oracle => oracle::run(&workspace),
+        Suite::Loadgen(arguments) => loadgen::run(&workspace, &arguments),
+        Suite::LargeMachine(arguments) => large_machine::run(&workspace, &arguments),
+        Suite::Devices(arguments) => devices::run(&workspace, &arguments),
+        Suite::Soak(arguments) => soak::run(&workspace, &arguments),
         Suite::Record(arguments) => record::run(&arguments),
     }
 }

@@ -1,7 +1,7 @@
 //! `cargo acceptance oracle`: runs the broker's tests that honour `RINGLOG_ORACLE` against Apache
 //! Kafka. That shows that the answers which they expect are really Kafka's.
 
-use ringlog_testkit::place::{Place, cargo};
+use ringlog_testkit::workspace::{Workspace, cargo};
 use ringlog_testkit::{Failure, TemporaryFolder};
 
 use crate::broker::{Kind, Setup};
@@ -25,18 +25,18 @@ const ACL_SETTINGS: [&str; 2] = [
 const NO_RETENTION_CHECK: &str = "log.initial.task.delay.ms=86400000";
 
 /// Runs the tests. Returns an error if one has failed.
-pub fn run(place: &Place) -> Result<(), Failure> {
-    let open = run_tests(place, &[NO_RETENTION_CHECK], &OPEN_TESTS);
-    open.and(run_tests(place, &ACL_SETTINGS, &[ACL_TEST]))
+pub fn run(workspace: &Workspace) -> Result<(), Failure> {
+    let open = run_tests(workspace, &[NO_RETENTION_CHECK], &OPEN_TESTS);
+    open.and(run_tests(workspace, &ACL_SETTINGS, &[ACL_TEST]))
 }
 
-fn run_tests(place: &Place, settings: &[&str], filters: &[&str]) -> Result<(), Failure> {
-    let folder = TemporaryFolder::new(place.work(), "oracle")?;
-    let setup = Setup::new(place, Kind::Kafka, folder.path());
+fn run_tests(workspace: &Workspace, settings: &[&str], filters: &[&str]) -> Result<(), Failure> {
+    let folder = TemporaryFolder::new(workspace.work(), "oracle")?;
+    let setup = Setup::new(workspace, Kind::Kafka, folder.path());
     let kafka = Setup { settings, is_measured: false, ..setup }.start()?;
     // Apache Kafka accepts connections before it serves them.
     Connection::open(kafka.address)?;
-    let mut tests = cargo(place.root());
+    let mut tests = cargo(workspace.root());
     tests.args(["test", "--locked", "--test", "broker", "--"]).args(filters);
     let status = tests.env("RINGLOG_ORACLE", kafka.address.to_string()).status()?;
     require(status.success(), "tests have failed against Apache Kafka")

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::metrics::Page;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{Plan, Server, Signal, Subprocess, output_of};
 use ringlog_testkit::table::Spread;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually, http};
 
 use crate::clients::install;
@@ -59,7 +59,7 @@ struct Node {
 }
 
 impl Node {
-    fn new(place: &Place, folder: &Path, id: u8, count: u8) -> Result<Node, Failure> {
+    fn new(workspace: &Workspace, folder: &Path, id: u8, count: u8) -> Result<Node, Failure> {
         let mount_point = folder.join(format!("node-{id}"));
         let mut flags = format!(
             "{FLAGS} --node-id {id} --listen {} --http-listen {}",
@@ -71,7 +71,7 @@ impl Node {
             flags += &format!(" --voters {}", comma_separated(voters));
             flags += &format!(" --controller-listen {}", address(id, CONTROLLER_PORT));
         }
-        let mut command = vec![place.binaries().join("ringlog").display().to_string()];
+        let mut command = vec![workspace.binaries().join("ringlog").display().to_string()];
         command.extend(flags.split(' ').map(String::from));
         command.extend(["--data-dir".into(), mount_point.join("data").display().to_string()]);
         Ok(Node { id, command, disk: Disk::mount(&mount_point, DISK_BYTES)?, mount_point })
@@ -121,16 +121,16 @@ fn sum(nodes: &[Node], metric: &str) -> Result<f64, Failure> {
 }
 
 /// Runs the experiment. Returns an error if a check failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let script = install::power_cuts(place)?;
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
+    let script = install::power_cuts(workspace)?;
     sandbox::enter(Vec::new())?;
-    let folder = TemporaryFolder::new(place.work(), "power-cuts")?;
-    let node = |id| Node::new(place, folder.path(), id, arguments.nodes);
+    let folder = TemporaryFolder::new(workspace.work(), "power-cuts")?;
+    let node = |id| Node::new(workspace, folder.path(), id, arguments.nodes);
     let nodes = (1..=arguments.nodes).map(node).collect::<Result<Vec<_>, _>>()?;
     let mut servers = start_all(&nodes)?;
     let addresses = |port| Vec::from_iter(nodes.iter().map(|it| address(it.id, port)));
     let prober = Prober::start(&addresses(PORT), addresses(HTTP_PORT), None)?;
-    let mut create = Command::new(place.binaries().join("ringlog"));
+    let mut create = Command::new(workspace.binaries().join("ringlog"));
     output_of(create.args(["topic", "create", "cuts", "--partitions", "8"]))?;
 
     let mut random = Rng::new();
@@ -187,5 +187,9 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     promises.at_least("settled", settled, 1.0, "transactions");
     promises.note("of those, without a known outcome", forgotten.to_string());
     prober.finish(&mut promises)?;
-    promises.report(place, &Machine::read(place)?, &format!("power-cuts-{}", arguments.nodes))
+    promises.report(
+        workspace,
+        &Machine::read(workspace)?,
+        &format!("power-cuts-{}", arguments.nodes),
+    )
 }

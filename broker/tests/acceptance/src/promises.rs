@@ -3,9 +3,9 @@
 use std::fs;
 
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::results_folder::results_folder;
 use ringlog_testkit::table::{Table, significant};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 use serde::Serialize;
 
@@ -80,7 +80,12 @@ impl Promises {
     ///
     /// # Errors
     /// Fails if a limit was not met. The results are saved first.
-    pub fn report(self, place: &Place, machine: &Machine, experiment: &str) -> Result<(), Failure> {
+    pub fn report(
+        self,
+        workspace: &Workspace,
+        machine: &Machine,
+        experiment: &str,
+    ) -> Result<(), Failure> {
         let mut table = Table::new(&["part", "what", "found", "promise", "kept"]);
         for row in &self.rows {
             let kept = match (row.promise.is_empty(), row.is_kept) {
@@ -98,7 +103,7 @@ impl Promises {
         }
         let text = format!("{}\n\n{}", machine.line(), table.text());
         println!("\n{text}");
-        let folder = results_folder(place, experiment)?;
+        let folder = results_folder(workspace, experiment)?;
         fs::create_dir_all(&folder)?;
         let mut lines = String::new();
         for row in &self.rows {

@@ -13,7 +13,7 @@ mod workers;
 
 use ringlog_testkit::Failure;
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 use crate::promises::Promises;
 
@@ -64,7 +64,7 @@ enum Part {
     Speed,
 }
 
-type Run = fn(&Place, &Arguments, &mut Promises) -> Result<(), Failure>;
+type Run = fn(&Workspace, &Arguments, &mut Promises) -> Result<(), Failure>;
 
 impl Arguments {
     /// Chooses between the size of a quick run and that of a full run.
@@ -74,8 +74,8 @@ impl Arguments {
 }
 
 /// Runs the parts. Returns an error if a check failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let machine = Machine::read(place)?;
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
+    let machine = Machine::read(workspace)?;
     let mut promises = Promises::default();
     for part in &arguments.parts {
         let (name, run): (_, Run) = match part {
@@ -87,7 +87,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         };
         println!("{name}:");
         promises.part = name;
-        run(place, arguments, &mut promises).map_err(|failure| format!("{name}: {failure}"))?;
+        run(workspace, arguments, &mut promises).map_err(|failure| format!("{name}: {failure}"))?;
     }
-    promises.report(place, &machine, "queues")
+    promises.report(workspace, &machine, "queues")
 }

@@ -7,7 +7,7 @@ mod speed;
 
 use ringlog_testkit::Failure;
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 use crate::promises::Promises;
 
@@ -25,14 +25,14 @@ pub enum Part {
 }
 
 /// Runs a part. Returns an error if a check failed.
-pub fn run(place: &Place, part: &Part) -> Result<(), Failure> {
-    let machine = Machine::read(place)?;
+pub fn run(workspace: &Workspace, part: &Part) -> Result<(), Failure> {
+    let machine = Machine::read(workspace)?;
     let mut promises = Promises::default();
     match part {
-        Part::Clients => clients::run(place, &mut promises),
-        Part::Chaos(arguments) => chaos::run(place, arguments, &mut promises),
-        Part::Speed(arguments) => speed::run(place, arguments, &mut promises),
+        Part::Clients => clients::run(workspace, &mut promises),
+        Part::Chaos(arguments) => chaos::run(workspace, arguments, &mut promises),
+        Part::Speed(arguments) => speed::run(workspace, arguments, &mut promises),
     }?;
     let name = format!("registry-{}", promises.part);
-    promises.report(place, &machine, &name)
+    promises.report(workspace, &machine, &name)
 }

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{Plan, Server};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually, free_ports, process};
 
 use crate::promises::Promises;
@@ -23,8 +23,8 @@ const EMPTY_BODY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca49599
 pub const URL: &str = "s3://tier/cluster";
 
 /// Installs the server in `perf/cache` unless it is there, and returns the program's path.
-pub fn install(place: &Place) -> Result<PathBuf, Failure> {
-    let prefix = place.cache().join("tools/s3");
+pub fn install(workspace: &Workspace) -> Result<PathBuf, Failure> {
+    let prefix = workspace.cache().join("tools/s3");
     let program = prefix.join("bin/minio");
     if !program.exists() {
         eprintln!("fetching {PACKAGE} from conda-forge ...");
@@ -61,9 +61,9 @@ pub struct S3 {
 impl S3 {
     /// Starts a server with an empty bucket. A `host` other than loopback need not exist yet,
     /// because the server then listens on all addresses. Use that only in a sandbox.
-    pub fn start(place: &Place, host: Ipv4Addr) -> Result<Self, Failure> {
-        let program = install(place)?;
-        let folder = TemporaryFolder::new(place.work(), "s3")?;
+    pub fn start(workspace: &Workspace, host: Ipv4Addr) -> Result<Self, Failure> {
+        let program = install(workspace)?;
+        let folder = TemporaryFolder::new(workspace.work(), "s3")?;
         let endpoint = (host, free_ports(1).port()).into();
         let mut s3 = Self { server: None, folder, program, endpoint };
         fs::create_dir_all(s3.files())?;
@@ -135,10 +135,10 @@ impl S3 {
     }
 
     /// Runs `ringlog log verify` on the bucket. It must find no damage.
-    pub fn verify(&self, place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+    pub fn verify(&self, workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
         let words = command_prefix(self.endpoint);
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).arg(place.binaries().join("ringlog"));
+        command.args(&words[1..]).arg(workspace.binaries().join("ringlog"));
         let (is_intact, text) = process::everything_of(command.args(["log", "verify", URL]))?;
         print!("{}", process::tail(&text));
         let summary = text.lines().last().unwrap_or_default().into();

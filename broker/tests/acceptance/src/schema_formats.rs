@@ -2,7 +2,7 @@
 //! `ringlog consume` and `ringlog produce`, with those of each format's own library. The Java
 //! program in `clients/schema-formats` generates the cases and judges them.
 
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 
 use crate::broker::{Kind, Setup};
@@ -24,13 +24,13 @@ pub struct Arguments {
 }
 
 /// Runs the suite. Returns an error if Ringlog and a library differ.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let words = install::schema_formats(place)?;
-    let folder = TemporaryFolder::new(place.work(), "schema-formats")?;
-    let setup = Setup::new(place, Kind::Ringlog { shards: 1 }, folder.path());
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
+    let words = install::schema_formats(workspace)?;
+    let folder = TemporaryFolder::new(workspace.work(), "schema-formats")?;
+    let setup = Setup::new(workspace, Kind::Ringlog { shards: 1 }, folder.path());
     let broker = setup.start()?;
     let mut program = process::tethered("");
-    program.args(words).arg(place.binaries().join("ringlog"));
+    program.args(words).arg(workspace.binaries().join("ringlog"));
     program.args([setup.address().to_string(), format!("http://{}", setup.http_address())]);
     program.args([arguments.seed.to_string(), arguments.pairs.to_string()]).arg(&arguments.only);
     let status = program.status()?;

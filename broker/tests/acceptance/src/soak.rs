@@ -13,9 +13,9 @@ use anyhow::anyhow;
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::load::{Loadgen, Report};
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server};
 use ringlog_testkit::table::{Spread, median};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually, now_ms, process};
 
 use crate::broker::{Kind, Setup};
@@ -118,19 +118,19 @@ struct Soak {
 }
 
 /// Runs the experiment. Returns an error if a check failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let scale =
         if arguments.quick { QUICK } else { Scale { seconds: arguments.minutes * 60, ..FULL } };
-    let machine = Machine::read(place)?;
+    let machine = Machine::read(workspace)?;
     process::pin_to(LOAD_CPU)?;
-    let folder = TemporaryFolder::new(place.work(), "soak")?;
+    let folder = TemporaryFolder::new(workspace.work(), "soak")?;
     let mut flags = vec!["--memory", scale.memory];
     flags.extend(arguments.broker.iter().map(String::as_str));
     let setup = Setup {
         cpus: SERVER_CPU,
         settings: &SETTINGS,
         arguments: &flags,
-        ..Setup::new(place, Kind::Ringlog { shards: 1 }, folder.path())
+        ..Setup::new(workspace, Kind::Ringlog { shards: 1 }, folder.path())
     };
     let mut soak = Soak::start(&setup, &scale)?;
     let mut promises = Promises::default();
@@ -153,7 +153,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
             promises.row("final checks", failure.to_string(), "no failure".into(), false);
         }
     }
-    promises.report(place, &machine, "soak")
+    promises.report(workspace, &machine, "soak")
 }
 
 impl Soak {
@@ -169,7 +169,7 @@ impl Soak {
         Ok(Self {
             server,
             data: DataDir(setup.data()),
-            loadgen: Loadgen::new(setup.place.binaries(), Some(LOAD_CPU)),
+            loadgen: Loadgen::new(setup.workspace.binaries(), Some(LOAD_CPU)),
             connection,
             updates: Updates::new(1, scale.keys),
             committed: -1,

@@ -14,7 +14,7 @@ use large::{Large, Sizes};
 use ringlog_testkit::Failure;
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 use crate::clients::install;
 use crate::cluster::{chaos, sandbox};
@@ -72,31 +72,31 @@ enum Part {
 }
 
 /// Runs the parts. Returns an error if a check failed.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let has = |part| arguments.parts.contains(&part);
     let is_large = has(Part::Volume) || has(Part::CatchUp) || has(Part::Replica);
     // The sandbox has no network, so everything is downloaded first.
-    s3::install(place)?;
-    install::programs(place, &Kafka::fetch(place)?, &[install::KAFKA_CLI.into()])?;
+    s3::install(workspace)?;
+    install::programs(workspace, &Kafka::fetch(workspace)?, &[install::KAFKA_CLI.into()])?;
     if has(Part::Oracle) {
-        Kafka::fetch_test_plugin(place)?;
+        Kafka::fetch_test_plugin(workspace)?;
     }
     if has(Part::Chaos) {
-        install::exactly_once(place, install::Python::CLUSTER)?;
+        install::exactly_once(workspace, install::Python::CLUSTER)?;
     }
     if is_large || has(Part::Chaos) {
         sandbox::enter(Vec::new())?;
     }
-    let machine = Machine::read(place)?;
+    let machine = Machine::read(workspace)?;
     let mut promises = Promises::default();
     promises.ignores_speed = arguments.quick;
-    let outcome = run_parts(place, arguments, is_large, &mut promises);
+    let outcome = run_parts(workspace, arguments, is_large, &mut promises);
     outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
-    promises.report(place, &machine, "tier")
+    promises.report(workspace, &machine, "tier")
 }
 
 fn run_parts(
-    place: &Place,
+    workspace: &Workspace,
     arguments: &Arguments,
     is_large: bool,
     promises: &mut Promises,
@@ -113,7 +113,7 @@ fn run_parts(
             partition_bytes: arguments.megabytes.unwrap_or(or(400, 5000).into()) * 1_000_000,
             disk_bytes: arguments.disk_megabytes.unwrap_or(or(128, 500).into()) * 1_000_000,
         };
-        let mut large = Large::write_tiered(place, sizes, promises)?;
+        let mut large = Large::write_tiered(workspace, sizes, promises)?;
         if has(Part::Volume) {
             large.read_back(promises)?;
         }
@@ -133,16 +133,16 @@ fn run_parts(
     }
     if has(Part::Oracle) {
         begin(promises, "oracle");
-        oracle::run(place, promises)?;
+        oracle::run(workspace, promises)?;
     }
     if has(Part::Restore) {
         begin(promises, "restore");
-        restore::run(place, promises)?;
+        restore::run(workspace, promises)?;
     }
     if has(Part::Chaos) {
         begin(promises, "chaos");
         let minutes = arguments.minutes.unwrap_or(or(2, 30).into());
-        chaos::run(place, &chaos::Arguments::tiered(minutes, arguments.seed), promises)?;
+        chaos::run(workspace, &chaos::Arguments::tiered(minutes, arguments.seed), promises)?;
     }
     Ok(())
 }

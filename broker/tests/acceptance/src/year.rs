@@ -13,7 +13,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use report::Report;
 use ringlog_testkit::Failure;
 use ringlog_testkit::machine::Machine;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use stage::Stage;
 
 use crate::cluster::harness::Kind;
@@ -90,8 +90,8 @@ impl Arguments {
 }
 
 /// Runs the episodes. Returns an error if clients met something that Kafka does not explain.
-pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let machine = Machine::read(place)?;
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
+    let machine = Machine::read(workspace)?;
     let mut promises = Promises::default();
     promises.ignores_speed = arguments.quick;
     let only = arguments.only.or(arguments.quick.then_some(Kind::Ringlog));
@@ -105,7 +105,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
                 stage.take_if(|it: &mut Stage<'_>| episode == HUGE || !it.recover());
                 let stage = match &mut stage {
                     Some(stage) => stage,
-                    None => stage.insert(Stage::start(place, arguments, kind, episode)?),
+                    None => stage.insert(Stage::start(workspace, arguments, kind, episode)?),
                 };
                 let began = Instant::now();
                 let mut report = stage.play(episode);
@@ -116,5 +116,5 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
             }
         }
     }
-    promises.report(place, &machine, "year")
+    promises.report(workspace, &machine, "year")
 }

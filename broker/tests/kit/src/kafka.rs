@@ -10,8 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::place::Place;
 use crate::process::{self, Plan, Server};
+use crate::workspace::Workspace;
 use crate::{Failure, TemporaryFolder};
 
 /// The version that Ringlog is compared with.
@@ -55,20 +55,20 @@ impl Kafka {
     }
 
     /// Finds the jars of [`VERSION`] in `perf/cache`, and downloads them if they are missing.
-    pub fn fetch(place: &Place) -> Result<Self, Failure> {
-        Self::fetch_version(place, VERSION)
+    pub fn fetch(workspace: &Workspace) -> Result<Self, Failure> {
+        Self::fetch_version(workspace, VERSION)
     }
 
     /// Like [`Kafka::fetch`], for any version in Maven Central.
-    pub fn fetch_version(place: &Place, version: &str) -> Result<Self, Failure> {
-        let libraries = place.cache().join(format!("kafka-{version}"));
+    pub fn fetch_version(workspace: &Workspace, version: &str) -> Result<Self, Failure> {
+        let libraries = workspace.cache().join(format!("kafka-{version}"));
         // Another run may be fetching them.
-        fs::create_dir_all(place.cache())?;
-        let lock = fs::File::create(place.cache().join("kafka.lock"))?;
+        fs::create_dir_all(workspace.cache())?;
+        let lock = fs::File::create(workspace.cache().join("kafka.lock"))?;
         lock.lock()?;
         if !libraries.is_dir() {
             eprintln!("fetching Apache Kafka {version} with Maven ...");
-            let unfinished = place.cache().join(format!("kafka-{version}.unfinished"));
+            let unfinished = workspace.cache().join(format!("kafka-{version}.unfinished"));
             fs::create_dir_all(&unfinished)?;
             let folder = TemporaryFolder::empty();
             folder.write("pom.xml", pom_text(version));
@@ -87,11 +87,11 @@ impl Kafka {
 
     /// Returns the jar with `LocalTieredStorage`, the plugin with which Kafka tests its tiered
     /// storage. Maven downloads it if it is missing.
-    pub fn fetch_test_plugin(place: &Place) -> Result<PathBuf, Failure> {
-        let jar = place.cache().join(format!("kafka-storage-{VERSION}-test-fixtures.jar"));
+    pub fn fetch_test_plugin(workspace: &Workspace) -> Result<PathBuf, Failure> {
+        let jar = workspace.cache().join(format!("kafka-storage-{VERSION}-test-fixtures.jar"));
         if !jar.exists() {
             let mut command = Command::new("mvn");
-            command.env("MAVEN_OPTS", maven_options()).current_dir(place.cache()).args([
+            command.env("MAVEN_OPTS", maven_options()).current_dir(workspace.cache()).args([
                 "--batch-mode",
                 "--quiet",
                 "dependency:copy",

@@ -10,7 +10,6 @@ pub mod kafka;
 pub mod load;
 pub mod machine;
 pub mod metrics;
-pub mod place;
 mod ports;
 pub mod process;
 pub mod procfs;
@@ -19,6 +18,7 @@ pub mod stacks;
 pub mod table;
 mod time;
 pub mod warm_up;
+pub mod workspace;
 
 pub use failure::Failure;
 pub use folder::TemporaryFolder;

@@ -6,8 +6,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use chrono::DateTime;
 use serde::{Deserialize, Serialize};
 
-use crate::place::Place;
 use crate::procfs::number_after;
+use crate::workspace::Workspace;
 use crate::{Failure, process};
 
 /// The machine on which an experiment ran, with the commit and the date.
@@ -30,7 +30,7 @@ pub struct Machine {
 
 impl Machine {
     /// Collects the information about this machine.
-    pub fn read(place: &Place) -> Result<Self, Failure> {
+    pub fn read(workspace: &Workspace) -> Result<Self, Failure> {
         let cpu_text = fs::read_to_string("/proc/cpuinfo")?;
         let cpu_line = cpu_text.lines().find(|line| line.starts_with("model name"));
         let cpu = cpu_line.and_then(|line| line.split_once(": ")).map_or("unknown", |pair| pair.1);
@@ -39,7 +39,7 @@ impl Machine {
             cores: std::thread::available_parallelism()?.get(),
             kernel: fs::read_to_string("/proc/sys/kernel/osrelease")?.trim().to_string(),
             memory_gib: memory_bytes()?.div_ceil(1 << 30),
-            commit: commit(place),
+            commit: commit(workspace),
             date: (DateTime::UNIX_EPOCH + SystemTime::now().duration_since(UNIX_EPOCH)?)
                 .date_naive()
                 .to_string(),
@@ -61,10 +61,11 @@ pub fn memory_bytes() -> Result<u64, Failure> {
     kib.map(|kib| kib * 1024).ok_or_else(|| "/proc/meminfo has no MemTotal".into())
 }
 
-fn commit(place: &Place) -> String {
-    if place.is_built() {
+fn commit(workspace: &Workspace) -> String {
+    if workspace.is_built() {
         let reported = process::output_of(
-            std::process::Command::new(place.binaries().join("ringlog-loadgen")).arg("--version"),
+            std::process::Command::new(workspace.binaries().join("ringlog-loadgen"))
+                .arg("--version"),
         );
         let commit = reported.ok().and_then(|text| {
             let (_, commit) = text.trim().rsplit_once(' ')?;
@@ -72,7 +73,7 @@ fn commit(place: &Place) -> String {
         });
         return commit.unwrap_or_else(|| "unknown".to_string());
     }
-    let root = place.root().display().to_string();
+    let root = workspace.root().display().to_string();
     let git = |arguments: &[&str]| process::run("git", [&["-C", &root], arguments].concat());
     let Ok(id) = git(&["rev-parse", "--short=10", "HEAD"]) else {
         return "none".to_string();

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use crate::Failure;
-use crate::place::Place;
+use crate::workspace::Workspace;
 
 /// Returns `results/NAME` in the work folder, numbered if it exists. A result that a document cites
 /// is copied to `perf/results` by hand.
-pub fn results_folder(place: &Place, name: &str) -> Result<PathBuf, Failure> {
-    unused_folder(&place.work().join("results"), name)
+pub fn results_folder(workspace: &Workspace, name: &str) -> Result<PathBuf, Failure> {
+    unused_folder(&workspace.work().join("results"), name)
 }
 
 /// Returns `name` in `parent`, numbered if it exists.

@@ -18,10 +18,14 @@ pub fn describe(id: u32) -> String {
         let name = thread.read("comm");
         let status = thread.read("status");
         let state = status.lines().find_map(|line| line.strip_prefix("State:")).unwrap_or("ended");
-        let place = thread.read("wchan");
+        let workspace = thread.read("wchan");
         let time = thread.thread_time().unwrap_or_default();
-        let _ =
-            writeln!(text, "  {}: {}, wchan {place}, CPU {time:.1?}", name.trim(), state.trim());
+        let _ = writeln!(
+            text,
+            "  {}: {}, wchan {workspace}, CPU {time:.1?}",
+            name.trim(),
+            state.trim()
+        );
     }
     text + &stacks(id)
 }

@@ -26,10 +26,10 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::directories::move_rate;
 use ringlog_metrics::offline::Cause;
-use ringlog_partition::datadir::homes::{Future, Home};
+use ringlog_partition::datadir::assignments::{DirAssignment, Future};
 use ringlog_partition::datadir::several::MoveNames;
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::Queue;
 use ringlog_storage::{CopyError, Disk, DiskError, DiskErrorKind, Log, LogCopy, Stored};
 use ringlog_wire::ErrorCode;
@@ -102,16 +102,16 @@ pub(super) struct Moves {
 impl Moves {
     /// Once a second: finds the new requests, and goes on with all moves.
     pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
-        let homes = cx.shared.dirs.homes();
-        if self.requests_seen != homes.requests {
-            self.requests_seen = homes.requests;
-            let own = homes.all().filter(|(_, it)| it.shard == cx.metadata.shard);
+        let assignments = cx.shared.dirs.assignments();
+        if self.requests_seen != assignments.requests {
+            self.requests_seen = assignments.requests;
+            let own = assignments.all().filter(|(_, it)| it.shard == cx.metadata.shard);
             self.wanted.extend(
                 own.filter(|(_, it)| it.wanted != it.dir)
                     .map(|(topic_partition, _)| topic_partition),
             );
         }
-        drop(homes);
+        drop(assignments);
         self.poll(cx);
     }
 
@@ -160,9 +160,12 @@ impl Moves {
         topic_partition: TopicPartition,
         may_begin: bool,
     ) -> bool {
-        let home = cx.shared.dirs.homes().get(topic_partition).filter(|it| it.wanted != it.dir);
-        let log_key = match cx.metadata.place(topic_partition) {
-            Some(Place::Leader(log_key) | Place::Follower(log_key)) => Some(log_key),
+        let assignment =
+            cx.shared.dirs.assignments().get(topic_partition).filter(|it| it.wanted != it.dir);
+        let log_key = match cx.metadata.location(topic_partition) {
+            Some(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
+                Some(log_key)
+            }
             _ => None,
         };
         let log_key =
@@ -171,16 +174,16 @@ impl Moves {
             Some(it) if it.stage.is_switching() || it.stage == Stage::Stuck => return false,
             Some(it)
                 if log_key == Some(it.log_key)
-                    && home.is_some_and(|h| h.wanted == it.route.target) =>
+                    && assignment.is_some_and(|h| h.wanted == it.route.target) =>
             {
                 return false;
             }
             _ => self.abandon(cx, topic_partition),
         }
-        match (home, log_key) {
+        match (assignment, log_key) {
             (None, _) => _ = self.wanted.remove(&topic_partition),
-            (Some(home), Some(log_key)) if may_begin => {
-                return self.begin(cx, topic_partition, home, log_key);
+            (Some(assignment), Some(log_key)) if may_begin => {
+                return self.begin(cx, topic_partition, assignment, log_key);
             }
             _ => {}
         }
@@ -191,13 +194,14 @@ impl Moves {
         &mut self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
-        home: Home,
+        assignment: DirAssignment,
         log_key: LogKey,
     ) -> bool {
         let topic = &cx.logs.get(log_key).expect("it is in service").partition.topic;
         let names = MoveNames::new(&topic.name, topic_partition.index, random_uuid());
         let names = names.expect("a request for a topic with so long a name is refused");
-        let route = Route { topic_partition, source: home.dir, target: home.wanted, names };
+        let route =
+            Route { topic_partition, source: assignment.dir, target: assignment.wanted, names };
         if !route.is_up(&cx.shared.dirs) {
             return false;
         }
@@ -205,7 +209,7 @@ impl Moves {
         let copy = LogCopy::new(live.into(), discarded.into());
         cx.shared
             .dirs
-            .homes()
+            .assignments()
             .set_future(topic_partition, Some(Future { dir: route.target, ..Future::default() }));
         start_step(cx, &route, copy.clone(), None, 0);
         self.running.insert(
@@ -285,7 +289,7 @@ impl Moves {
         let bytes = it.copy.bytes(&segments);
         let end_offset = it.copy.end_offset;
         let future = Future { dir: route.target, bytes, end_offset };
-        cx.shared.dirs.homes().set_future(route.topic_partition, Some(future));
+        cx.shared.dirs.assignments().set_future(route.topic_partition, Some(future));
     }
 
     /// Gives up a move that has failed, and its request.
@@ -295,9 +299,12 @@ impl Moves {
         tracing::error!(partition, to, %why, "the replica cannot be moved, and stays where it is");
         cx.counters.faults.moves_failed += 1;
         self.abandon(cx, route.topic_partition);
-        let mut homes = cx.shared.dirs.homes();
-        if homes.get(route.topic_partition).is_some_and(|home| home.wanted == route.target) {
-            homes.request(route.topic_partition, route.source);
+        let mut assignments = cx.shared.dirs.assignments();
+        if assignments
+            .get(route.topic_partition)
+            .is_some_and(|assignment| assignment.wanted == route.target)
+        {
+            assignments.request(route.topic_partition, route.source);
         }
     }
 
@@ -307,7 +314,7 @@ impl Moves {
         let Some(Move { route, log_key, stage, .. }) = self.running.remove(&topic_partition) else {
             return;
         };
-        cx.shared.dirs.homes().set_future(topic_partition, None);
+        cx.shared.dirs.assignments().set_future(topic_partition, None);
         if let Some(replica) = cx.logs.get_mut(log_key) {
             replica.move_step = None;
             cx.logs.touch(log_key);
@@ -494,7 +501,7 @@ impl Lifecycle {
                 let both = self.closed.get_disjoint_mut([source.index(), target.index()]);
                 let [from, to] = both.expect("a move has two directories");
                 from.switched(topic_partition, Some(to));
-                cx.shared.dirs.homes().moved(topic_partition, target);
+                cx.shared.dirs.assignments().moved(topic_partition, target);
                 cx.shared.cluster.post(MembershipMessage::Moved(topic_partition));
                 self.open_next(cx, target);
             }
@@ -508,14 +515,14 @@ impl Lifecycle {
                 self.outages.went_offline(cx, topic_partition, Cause::of_error(error), &error);
                 let retry_ms = cx.core.steady_ms() + REOPEN_AFTER_MS;
                 self.closed[source].fail(topic_partition, Default::default(), Some(retry_ms));
-                cx.metadata.set_place(topic_partition, Place::Failed);
+                cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
             }
             Err((error, false)) => {
                 it.stage = Stage::Stuck;
                 cx.counters.faults.moves_failed += 1;
                 self.outages.went_offline(cx, topic_partition, Cause::FlushFailed, &error);
                 self.closed[source].fail(topic_partition, Default::default(), None);
-                cx.metadata.set_place(topic_partition, Place::Failed);
+                cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
             }
         }
     }

@@ -10,7 +10,7 @@ use ringlog_ids::DirIndex;
 use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_metadata::{Delta, TopicPartition, tiering};
 use ringlog_metrics::offline::Cause;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::Queue;
 use ringlog_storage::RecoveryHint;
 use ringlog_wire::ErrorCode;
@@ -47,7 +47,7 @@ impl Lifecycle {
             Cause::Tiered,
             &"Ringlog cannot read remote segments",
         );
-        cx.metadata.set_place(topic_partition, Place::Failed);
+        cx.metadata.set_location(topic_partition, PartitionLocation::Failed);
     }
 
     /// Follows the topics for which `delta` switches tiered storage on or off. A broker that cannot
@@ -60,22 +60,28 @@ impl Lifecycle {
             let is_switched =
                 tiering::is_enabled(&delta.old, name) != tiering::is_enabled(&delta.new, name);
             let is_given_up = tiering::is_given_up(&delta.new, name);
-            for (index, &place) in (0..).zip(&topic.places) {
+            for (index, &location) in (0..).zip(&topic.locations) {
                 let topic_partition = TopicPartition { topic: topic.name.id, index };
                 let Some(dir) = cx.shared.dirs.dir_of(topic_partition) else { continue };
-                match place {
-                    Place::Leader(log_key) | Place::Follower(log_key) if is_withheld => {
+                match location {
+                    PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)
+                        if is_withheld =>
+                    {
                         let Some(replica) = cx.logs.get_mut(log_key) else { continue };
                         let hint = replica.report_offsets().1.lower_to(i64::MAX);
                         let code = ErrorCode::NotLeaderOrFollower;
-                        self.drop_log(cx, dir, topic_partition, &topic.name, place, code);
+                        self.drop_log(cx, dir, topic_partition, &topic.name, location, code);
                         self.withhold(cx, dir, topic_partition, hint);
                     }
-                    Place::Leader(_) | Place::Follower(_) if is_switched => {
+                    PartitionLocation::Leader(_) | PartitionLocation::Follower(_)
+                        if is_switched =>
+                    {
                         self.apply_role(cx, topic_partition)
                     }
-                    Place::Failed if is_given_up && self.closed[dir].release(topic_partition) => {
-                        cx.metadata.set_place(topic_partition, Place::Opening);
+                    PartitionLocation::Failed
+                        if is_given_up && self.closed[dir].release(topic_partition) =>
+                    {
+                        cx.metadata.set_location(topic_partition, PartitionLocation::Opening);
                         self.open_next(cx, dir);
                     }
                     _ => {}

@@ -10,7 +10,7 @@ use ringlog_api::fetch::{Fetched, PartitionFetch, Tiered};
 use ringlog_metadata::Isolation;
 use ringlog_partition::replica::read_error;
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::Queue;
 use ringlog_storage::{AbortedPlan, AbortedSearch};
 use ringlog_wire::error::ErrorCode;
@@ -31,7 +31,7 @@ impl Fetches {
         &self,
         cx: &Context<'_>,
         fetch: &PartitionFetch,
-        place: Result<Place, ErrorCode>,
+        location: Result<PartitionLocation, ErrorCode>,
         isolation: Isolation,
         fetched: &mut Fetched,
     ) -> Option<Next> {
@@ -41,8 +41,8 @@ impl Fetches {
         }
         let upto = end_of(fetched).expect("records have an end");
         let mut search = AbortedSearch::new(from, upto);
-        let found = match place {
-            Ok(Place::Leader(log_key) | Place::Follower(log_key)) => {
+        let found = match location {
+            Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
                 if cx.logs.get(log_key).is_some_and(|it| it.partition.log.is_outdated(&search)) {
                     // The records were left to the bucket during the read. The next fetch gets them
                     // from there, with their aborted transactions.
@@ -77,15 +77,18 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
-        let (fetch, place) = pending.fetches[at];
+        let (fetch, location) = pending.fetches[at];
         let isolation = pending.isolation;
         let mut fetched = pending.results[at].clone();
-        let next = self.add_aborted(cx, &fetch, place, isolation, &mut fetched);
+        let next = self.add_aborted(cx, &fetch, location, isolation, &mut fetched);
         if let Some(pending) = self.pending.get_mut(request) {
             pending.results[at] = fetched;
         }
-        match (next, place) {
-            (Some(next), Ok(Place::Leader(log_key) | Place::Follower(log_key))) => {
+        match (next, location) {
+            (
+                Some(next),
+                Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)),
+            ) => {
                 read_index(cx, entry_ref, log_key, next);
             }
             _ => self.entry_read(cx, request, at),

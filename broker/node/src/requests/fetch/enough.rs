@@ -7,7 +7,7 @@ use ringlog_api::fetch::{Fetched, PartitionFetch, Tiered};
 use ringlog_metadata::Isolation;
 use ringlog_partition::slab::FetchKey;
 use ringlog_partition::tier::read_cache::EXPECTED_MS;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::end_offset;
 
@@ -27,7 +27,7 @@ impl Fetches {
         let mut entries = pending.fetches.iter().zip(&pending.results);
         // Only a fetch that may wait needs this look at all its logs.
         let is_stale = (awaits_bucket || !is_enough)
-            && entries.any(|((_, place), result)| !self.is_as_seen(cx, *place, result));
+            && entries.any(|((_, location), result)| !self.is_as_seen(cx, *location, result));
         let has_content = pending.results.iter().any(|it| it.is_urgent() || it.bytes() > 0);
         PassSummary { missed_logs, has_content, is_enough, awaits_bucket, is_stale }
     }
@@ -51,11 +51,11 @@ impl PendingFetch {
     /// Looks up the leaders' logs again that were being [opened](opening) during the pass.
     fn find_missed_logs(&mut self, cx: &Context<'_>) -> MissedLogs {
         let mut missed = MissedLogs::None;
-        for ((fetch, place), result) in self.fetches.iter_mut().zip(&self.results) {
+        for ((fetch, location), result) in self.fetches.iter_mut().zip(&self.results) {
             if result.error == ErrorCode::NotLeaderOrFollower
-                && opening::refresh_place(cx, fetch.from, place)
+                && opening::refresh_location(cx, fetch.from, location)
             {
-                let is_opening = *place == Ok(Place::Opening);
+                let is_opening = *location == Ok(PartitionLocation::Opening);
                 missed =
                     missed.max(if is_opening { MissedLogs::Opening } else { MissedLogs::Open });
             }

@@ -2,7 +2,7 @@
 
 use ringlog_api::fetch::{Fetched, PartitionFetch, Requester, Tiered};
 use ringlog_ids::ShardId;
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::ConnId;
 use ringlog_wire::error::ErrorCode;
 use smallvec::SmallVec;
@@ -18,13 +18,13 @@ const SHARD_BYTES_MIN: usize = 1 << 20;
 /// How many bytes each shard may read. The shards of a fetch read at the same time, so they divide
 /// its limit `bytes_max`. Otherwise most of what they read would be dropped.
 pub(super) fn bytes_per_shard(
-    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
+    fetches: &[(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
     bytes_max: usize,
 ) -> usize {
     let mut shards = SmallVec::<[Option<ShardId>; 8]>::new();
-    for (_, place) in fetches {
-        let other = match place {
-            Ok(Place::OtherShard(shard)) => Some(*shard),
+    for (_, location) in fetches {
+        let other = match location {
+            Ok(PartitionLocation::OtherShard(shard)) => Some(*shard),
             Ok(_) => None,
             Err(_) => continue,
         };
@@ -40,7 +40,7 @@ pub(super) fn bytes_per_shard(
 /// read in parallel, and the limit can fall during the pass.
 fn trim(
     results: &mut [Fetched],
-    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
+    fetches: &[(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
     bytes_max: usize,
 ) {
     let mut left = bytes_max;
@@ -84,7 +84,7 @@ impl PendingFetch {
 pub(super) fn count_fetched(
     cx: &mut Context<'_>,
     requester: Requester,
-    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
+    fetches: &[(PartitionFetch, Result<PartitionLocation, ErrorCode>)],
     results: &[Fetched],
 ) {
     let from_bucket = results.iter().filter(|result| result.tiered == Tiered::Bucket);
@@ -94,10 +94,11 @@ pub(super) fn count_fetched(
             results.iter().map(Fetched::bytes).sum::<usize>() as u64;
         return;
     }
-    for ((fetch, place), result) in fetches.iter().zip(results) {
+    for ((fetch, location), result) in fetches.iter().zip(results) {
         let is_error = !result.error.is_none();
         let bytes = result.bytes() as u64;
-        let counts = cx.topic_counts(place.unwrap_or(Place::Failed), fetch.from.topic);
+        let counts =
+            cx.topic_counts(location.unwrap_or(PartitionLocation::Failed), fetch.from.topic);
         counts.fetch_requests += 1;
         counts.fetch_failed += u64::from(is_error);
         counts.bytes_out += bytes;

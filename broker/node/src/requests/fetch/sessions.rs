@@ -14,7 +14,7 @@ use ringlog_partition::fetch_session::{
 };
 use ringlog_partition::replica::SessionWatcher;
 use ringlog_partition::slab::{FetchKey, SessionKey};
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 
@@ -128,13 +128,13 @@ impl Fetches {
         let session = self.sessions.get(key)?;
         let mut names = Vec::new();
         let mut fetches = Vec::new();
-        for (place, entry) in session.active() {
+        for (session_index, entry) in session.active() {
             let topic = if session.is_by_id() {
                 cx.metadata.topics.with_id(entry.topic.id)
             } else {
                 cx.metadata.topics.named(&entry.topic.name)
             };
-            let found = topic.and_then(|topic| topic.place(entry.index));
+            let found = topic.and_then(|topic| topic.location(entry.index));
             let found = found.ok_or(if topic.is_none() && session.is_by_id() {
                 ErrorCode::UnknownTopicId
             } else {
@@ -149,7 +149,7 @@ impl Fetches {
                 last_fetched_epoch: entry.wanted.last_fetched_epoch,
                 log_start: entry.wanted.log_start,
                 bytes_max: entry.wanted.bytes_max,
-                place,
+                session_index,
             };
             fetches.push((fetch, found));
             names.push(Arc::clone(&entry.topic));
@@ -162,11 +162,11 @@ impl Fetches {
     pub(super) fn is_as_seen(
         &self,
         cx: &Context<'_>,
-        place: Result<Place, ErrorCode>,
+        location: Result<PartitionLocation, ErrorCode>,
         fetched: &Fetched,
     ) -> bool {
-        match place {
-            Ok(Place::Leader(log_key) | Place::Follower(log_key)) => {
+        match location {
+            Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) => {
                 self.marks(cx, log_key) == Some(fetched.marks())
             }
             _ => true,
@@ -183,28 +183,33 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(fetch) else { return };
         let looked_at = std::mem::take(&mut pending.fetches);
         let results = std::mem::take(&mut pending.results);
-        for ((ask, place), fetched) in looked_at.iter().zip(&results) {
-            self.watch_place(cx, session, ask, *place);
+        for ((ask, location), fetched) in looked_at.iter().zip(&results) {
+            self.watch_partition(cx, session, ask, *location);
             let seen = seen(fetched);
             if let Some(session) = self.sessions.get_mut(session)
                 && session
-                    .entry(ask.place)
+                    .entry(ask.session_index)
                     .is_some_and(|entry| !entry.has_changed(&seen) && entry.may_become_idle(&seen))
             {
-                session.mark_idle(ask.place);
+                session.mark_idle(ask.session_index);
             }
         }
     }
 
-    fn watch_place(
+    fn watch_partition(
         &mut self,
         cx: &mut Context<'_>,
         session: SessionKey,
         fetch: &PartitionFetch,
-        place: Result<Place, ErrorCode>,
+        location: Result<PartitionLocation, ErrorCode>,
     ) {
-        let watcher = SessionWatcher { shard: cx.metadata.shard, session, place: fetch.place };
-        if let Ok(Place::Leader(log_key) | Place::Follower(log_key)) = place
+        let watcher = SessionWatcher {
+            shard: cx.metadata.shard,
+            session,
+            session_index: fetch.session_index,
+        };
+        if let Ok(PartitionLocation::Leader(log_key) | PartitionLocation::Follower(log_key)) =
+            location
             && let Some(replica) = cx.logs.get_mut(log_key)
         {
             replica.partition.watch_session(watcher);
@@ -212,8 +217,8 @@ impl Fetches {
     }
 
     /// Activates a partition of the session, because it has changed.
-    pub fn session_moved(&mut self, cx: &mut Context<'_>, session: SessionKey, place: u32) {
-        if let Some(fetch) = self.sessions.activate(session, place) {
+    pub fn session_moved(&mut self, cx: &mut Context<'_>, session: SessionKey, session_index: u32) {
+        if let Some(fetch) = self.sessions.activate(session, session_index) {
             self.wake_fetch(cx, fetch);
         }
     }
@@ -230,18 +235,18 @@ impl Fetches {
         let mut told = Vec::new();
         let mut names = Vec::new();
         let is_stale = pending.machine.pass().is_some_and(|pass| pass.is_stale);
-        for ((ask, place), fetched) in pending.fetches.iter().zip(results) {
-            let is_as_seen = !is_stale && self.is_as_seen(cx, *place, &fetched);
+        for ((ask, location), fetched) in pending.fetches.iter().zip(results) {
+            let is_as_seen = !is_stale && self.is_as_seen(cx, *location, &fetched);
             let seen = seen(&fetched);
             let Some(session) = self.sessions.get_mut(key) else { continue };
-            let Some(entry) = session.entry(ask.place) else { continue };
+            let Some(entry) = session.entry(ask.session_index) else { continue };
             let has_changed = entry.has_changed(&seen);
             let may_become_idle = entry.may_become_idle(&seen);
             let name = Arc::clone(&entry.topic);
-            session.mark_sent(ask.place, &seen);
+            session.mark_sent(ask.session_index, &seen);
             if is_as_seen && may_become_idle {
-                session.mark_idle(ask.place);
-                self.watch_place(cx, key, ask, *place);
+                session.mark_idle(ask.session_index);
+                self.watch_partition(cx, key, ask, *location);
             }
             if has_changed {
                 names.push(name);
@@ -278,7 +283,7 @@ impl Fetches {
             (named(by_id, &name.name, name.id), Arc::clone(name), fetch.from.index, wanted)
         });
         let asked: Vec<RequestedPartition> = asked.collect();
-        let places: Vec<_> =
+        let partitions: Vec<_> =
             asked.iter().map(|(named, _, index, _)| (named.clone(), *index)).collect();
         let shard = cx.metadata.shard;
         let shards = cx.shared.config.shards;
@@ -298,9 +303,9 @@ impl Fetches {
             return 0;
         };
         session.subject = pending.principal.as_ref().map(|it| it.subject.clone());
-        for ((named, index), fetched) in places.iter().zip(results) {
-            if let Some(place) = session.place_of(named, *index) {
-                session.mark_sent(place, &seen(fetched));
+        for ((named, index), fetched) in partitions.iter().zip(results) {
+            if let Some(session_index) = session.session_index_of(named, *index) {
+                session.mark_sent(session_index, &seen(fetched));
             }
         }
         session.id()

@@ -4,7 +4,7 @@
 use ringlog_api::fetch::{Fetched, PartitionFetch, Requester};
 use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_partition::slab::{FetchKey, LogKey, SharePartitionKey};
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 
 use super::{Fetches, Origin, PendingFetch};
 use crate::context::Context;
@@ -35,17 +35,17 @@ impl Fetches {
             last_fetched_epoch: -1,
             log_start: -1,
             bytes_max: bytes_max.max(DISK_BYTES_MIN),
-            place: 0,
+            session_index: 0,
         };
-        let place = Ok(Place::Leader(log_key));
+        let location = Ok(PartitionLocation::Leader(log_key));
         let requester = Requester::OldConsumer;
         if let (fetched, None) =
-            self.fetch_partition(cx, &fetch, place, requester, isolation, bytes_max, true)
+            self.fetch_partition(cx, &fetch, location, requester, isolation, bytes_max, true)
         {
             return Some(fetched);
         }
         let origin = Origin::Share(waiter?);
-        let fetches = vec![(fetch, place)];
+        let fetches = vec![(fetch, location)];
         let key = self.pending.insert(PendingFetch::part(
             cx,
             origin,

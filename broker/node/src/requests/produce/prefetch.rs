@@ -1,6 +1,6 @@
 //! Prefetches the logs of a request that has many partitions.
 
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_shard::buf::prefetch;
 use ringlog_wire::api::produce::RequestView;
 
@@ -17,7 +17,7 @@ pub(super) fn for_request(cx: &Context<'_>, view: &RequestView<'_>, version: i16
         }
         let Some(topic) = super::topic_of(cx, &named, version) else { return };
         for partition in named.partitions().take(APPENDS_MAX - appends.len()) {
-            if let Some(Place::Leader(log_key)) = topic.place(partition.index) {
+            if let Some(PartitionLocation::Leader(log_key)) = topic.location(partition.index) {
                 appends.push((log_key, partition.records.unwrap_or_default()));
             }
         }
@@ -31,7 +31,7 @@ pub(super) fn for_parts(cx: &Context<'_>, parts: &[ProducePart]) {
     let mut appends = Appends::new();
     for ProducePart { to, records, .. } in parts.iter().take(APPENDS_MAX) {
         prefetch(&records[..records.len().min(BYTES_MAX)]);
-        if let Some(Place::Leader(log_key)) = cx.metadata.place(*to) {
+        if let Some(PartitionLocation::Leader(log_key)) = cx.metadata.location(*to) {
             appends.push((log_key, records));
         }
     }

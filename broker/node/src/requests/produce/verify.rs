@@ -182,8 +182,8 @@ impl Produces {
         for (batch, owner) in pending.waiting {
             self.queues.backlog.remove(batch.topic_partition.topic, batch.memory.bytes());
             self.queues.unverified_bytes -= batch.memory.bytes();
-            let place = pending.asked.binary_search(&batch.topic_partition);
-            let mut code = answers[place.expect("the partition was asked about")];
+            let location = pending.asked.binary_search(&batch.topic_partition);
+            let mut code = answers[location.expect("the partition was asked about")];
             let (producer_id, epoch) = batch.producer;
             if code.is_none() && cx.must_settle_first(batch.log_key, producer_id, epoch) {
                 code = ErrorCode::ConcurrentTransactions;
@@ -197,8 +197,8 @@ impl Produces {
                 ErrorCode::None => {
                     let id = Some(Arc::clone(&pending.transactional_id));
                     let mut params = AppendParams::new(owner.on_behalf, owner.version, id);
-                    let place = cx.metadata.place(batch.topic_partition);
-                    self.append_or_queue(cx, incoming, place, &mut params, Some(&batch.records))
+                    let location = cx.metadata.location(batch.topic_partition);
+                    self.append_or_queue(cx, incoming, location, &mut params, Some(&batch.records))
                 }
                 code => {
                     let refusal = refusal_of(code, owner.version);

@@ -14,7 +14,7 @@ use ringlog_metrics::outcomes::LATE;
 use ringlog_metrics::refusals::{Fault, Lack};
 use ringlog_metrics::waits;
 use ringlog_metrics::waits::{Wait, Waiting};
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::PartitionLocation;
 use ringlog_partition::validate;
 use ringlog_partition::validate::{BatchContext, ProduceError};
 use ringlog_wire::Uuid;
@@ -133,9 +133,9 @@ impl Queues {
             return;
         }
         let Some(&topic_partition) = self.unchecked.front() else { return };
-        let replica = match cx.metadata.place(topic_partition) {
+        let replica = match cx.metadata.location(topic_partition) {
             // A converted batch may be far larger, so none is made while its log cannot take it.
-            Some(Place::Leader(log_key))
+            Some(PartitionLocation::Leader(log_key))
                 if transient_wait(cx, log_key, Stage::Received, 0).is_none() =>
             {
                 cx.logs.get(log_key)
@@ -262,7 +262,7 @@ impl Produces {
     ) {
         let mut queue =
             self.queues.by_partition.remove(&topic_partition).expect("a listed partition waits");
-        let place = cx.metadata.place(topic_partition);
+        let location = cx.metadata.location(topic_partition);
         while let Some(mut held) = queue.pop() {
             if *work == 0 || self.queues.awaits_verifications(cx) {
                 queue.queue_for(held.incoming.stage).push_front(held);
@@ -274,7 +274,7 @@ impl Produces {
             let tried = self.append_if_leader(
                 cx,
                 held.incoming,
-                place,
+                location,
                 &mut held.params,
                 Some(&held.records),
             );

@@ -340,7 +340,8 @@ fn a_shrunken_isr_releases_markers_and_the_consumers_of_a_follower() {
         1,
         Waiter { what: WaitsFor::Marker(PartitionCallKey::default()), ..waiter(1) },
     );
-    let consumer = SessionWatcher { shard: ShardId(0), session: SessionKey::default(), place: 0 };
+    let consumer =
+        SessionWatcher { shard: ShardId(0), session: SessionKey::default(), session_index: 0 };
     cluster.nodes[2].partition.watch_session(consumer);
     cluster.set_isr(&[0, 1]);
     assert_eq!(cluster.out.moved, [consumer]);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 use serde::{Deserialize, Serialize};
 
@@ -44,13 +44,13 @@ struct DifferenceFile {
     difference: Vec<Difference>,
 }
 
-fn answers_path(place: &Place, suite: Suite) -> PathBuf {
-    place.root().join(format!("broker/tests/clients/answers-kafka{}.json", suite.suffix()))
+fn answers_path(workspace: &Workspace, suite: Suite) -> PathBuf {
+    workspace.root().join(format!("broker/tests/clients/answers-kafka{}.json", suite.suffix()))
 }
 
 /// Loads Kafka's saved answers.
-pub fn of_kafka(place: &Place, suite: Suite) -> Result<Answers, Failure> {
-    let path = answers_path(place, suite);
+pub fn of_kafka(workspace: &Workspace, suite: Suite) -> Result<Answers, Failure> {
+    let path = answers_path(workspace, suite);
     if !path.exists() {
         return Ok(Answers::new());
     }
@@ -60,12 +60,12 @@ pub fn of_kafka(place: &Place, suite: Suite) -> Result<Answers, Failure> {
 /// Saves Kafka's answers from this run, and keeps the saved answers to checks that did not run.
 /// With `is_whole`, a client's saved answers are replaced, which drops its obsolete checks.
 pub fn keep(
-    place: &Place,
+    workspace: &Workspace,
     suite: Suite,
     reported: &BTreeMap<String, CheckResults>,
     is_whole: bool,
 ) -> Result<(), Failure> {
-    let mut answers = of_kafka(place, suite)?;
+    let mut answers = of_kafka(workspace, suite)?;
     for (client, reported) in reported {
         let kept = answers.entry(client.clone()).or_default();
         if is_whole {
@@ -77,12 +77,12 @@ pub fn keep(
         }
     }
     let text = serde_json::to_string_pretty(&answers)? + "\n";
-    process::write_file(&answers_path(place, suite), text.as_bytes())
+    process::write_file(&answers_path(workspace, suite), text.as_bytes())
 }
 
 /// Loads the intended differences of a suite.
-pub fn differences(place: &Place, suite: Suite) -> Result<Vec<Difference>, Failure> {
-    let path = place.root().join("broker/tests/clients/differences.toml");
+pub fn differences(workspace: &Workspace, suite: Suite) -> Result<Vec<Difference>, Failure> {
+    let path = workspace.root().join("broker/tests/clients/differences.toml");
     let file: DifferenceFile = toml::from_str(&fs::read_to_string(path)?)?;
     Ok(file.difference.into_iter().filter(|it| Suite::of(&it.check) == suite).collect())
 }
@@ -105,9 +105,9 @@ pub fn compare(
             problems.push(format!("{client} {check}: said nothing of it"));
         }
         for line in reported.values().filter(|line| line.result != Outcome::Fail) {
-            let place = format!("{client} {}", line.check);
+            let workspace = format!("{client} {}", line.check);
             let Some(answer) = of_kafka.and_then(|reported| reported.get(&line.check)) else {
-                problems.push(format!("{place}: Kafka was not asked (--server kafka)"));
+                problems.push(format!("{workspace}: Kafka was not asked (--server kafka)"));
                 continue;
             };
             if (answer.result, &answer.answer) == (line.result, &line.answer) {
@@ -122,7 +122,7 @@ pub fn compare(
             match listed.iter().position(is_this) {
                 Some(index) => is_seen[index] = true,
                 None => problems.push(format!(
-                    "{place}: Kafka: {:?} {:?}; Ringlog: {:?} {:?}",
+                    "{workspace}: Kafka: {:?} {:?}; Ringlog: {:?} {:?}",
                     answer.result, answer.answer, line.result, line.answer
                 )),
             }
@@ -135,12 +135,12 @@ pub fn compare(
 pub fn stale(listed: &[Difference], is_seen: &[bool]) -> Vec<String> {
     let mut problems = Vec::new();
     for (difference, is_seen) in listed.iter().zip(is_seen) {
-        let place = format!("differences.toml: {} {}", difference.client, difference.check);
+        let workspace = format!("differences.toml: {} {}", difference.client, difference.check);
         if !is_seen {
-            problems.push(format!("{place}: this difference no longer occurs"));
+            problems.push(format!("{workspace}: this difference no longer occurs"));
         }
         if difference.why.trim().is_empty() {
-            problems.push(format!("{place}: no reason given"));
+            problems.push(format!("{workspace}: no reason given"));
         }
     }
     problems
@@ -178,9 +178,9 @@ mod tests {
             let mut is_seen = [false];
             let found =
                 compare(&kafka(of_kafka), &listed, &mut is_seen, &reported(of_ringlog), true);
-            let place = format!("{of_kafka} {of_ringlog}");
-            assert_eq!(found.len(), problems, "{place}: {found:?}");
-            assert_eq!(stale(&listed, &is_seen).len(), stale_count, "{place}");
+            let workspace = format!("{of_kafka} {of_ringlog}");
+            assert_eq!(found.len(), problems, "{workspace}: {found:?}");
+            assert_eq!(stale(&listed, &is_seen).len(), stale_count, "{workspace}");
         }
     }
 

@@ -11,18 +11,22 @@ use std::{fs, thread};
 
 use anyhow::anyhow;
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
 use super::program::Program;
 
 /// Installs the wanted clients and returns their programs in report order. The installations run in
 /// parallel, because they mostly wait for package registries.
-pub fn programs(place: &Place, kafka: &Kafka, wanted: &[String]) -> Result<Vec<Program>, Failure> {
+pub fn programs(
+    workspace: &Workspace,
+    kafka: &Kafka,
+    wanted: &[String],
+) -> Result<Vec<Program>, Failure> {
     if let Some(name) = wanted.iter().find(|name| !MAKERS.iter().any(|(known, _)| known == name)) {
         return Err(format!("no such client: {name}").into());
     }
-    let installer = &Installer::new(place, kafka);
+    let installer = &Installer::new(workspace, kafka);
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name);
     let made: Vec<anyhow::Result<Program>> = thread::scope(|scope| {
         let begin = |(name, make): (&'static str, Make)| {
@@ -42,9 +46,9 @@ pub fn programs(place: &Place, kafka: &Kafka, wanted: &[String]) -> Result<Vec<P
 }
 
 /// The command to which `--attempts FILE` is added. Scripts have a separate file for that.
-pub fn attempts_command(place: &Place, program: &Program) -> Vec<String> {
+pub fn attempts_command(workspace: &Workspace, program: &Program) -> Vec<String> {
     let Some((last, before)) = program.command.split_last() else {
-        let script = place.root().join("broker/tests/clients/kcat/attempts.sh");
+        let script = workspace.root().join("broker/tests/clients/kcat/attempts.sh");
         return vec!["bash".into(), script.display().to_string()];
     };
     let beside = |name: &str| Path::new(last).with_file_name(name).display().to_string();
@@ -77,17 +81,17 @@ impl Python {
 }
 
 /// Brings the programs of `exactly-once` up to date.
-pub fn exactly_once(place: &Place, python: Python) -> Result<ExactlyOnce, Failure> {
+pub fn exactly_once(workspace: &Workspace, python: Python) -> Result<ExactlyOnce, Failure> {
     let kafka = Kafka::absent();
-    let installer = Installer::new(place, &kafka);
+    let installer = Installer::new(workspace, &kafka);
     let class_path = installer.compiled("exactly-once")?;
     let (_, python) = installer.python_in(python, "confluent-kafka", "exactly_once.py")?;
     Ok(ExactlyOnce { class_path, python })
 }
 
 /// Brings the Python program of `power-cuts` up to date, and returns its command.
-pub fn power_cuts(place: &Place) -> Result<Vec<String>, Failure> {
-    Ok(Installer::new(place, &Kafka::absent()).python("confluent-kafka", "power_cuts.py")?.1)
+pub fn power_cuts(workspace: &Workspace) -> Result<Vec<String>, Failure> {
+    Ok(Installer::new(workspace, &Kafka::absent()).python("confluent-kafka", "power_cuts.py")?.1)
 }
 
 /// The commands that print the transcripts of `cargo acceptance queues`.
@@ -97,23 +101,23 @@ pub struct ShareScripts {
 }
 
 /// Brings the Java and Python programs of `queues` up to date.
-pub fn share_scripts(place: &Place, kafka: &Kafka) -> Result<ShareScripts, Failure> {
-    let installer = Installer::new(place, kafka);
+pub fn share_scripts(workspace: &Workspace, kafka: &Kafka) -> Result<ShareScripts, Failure> {
+    let installer = Installer::new(workspace, kafka);
     let (_, python) = installer.python("confluent-kafka", "share.py")?;
     Ok(ShareScripts { java: installer.with_kafka_jars("queues", "Queues")?, python })
 }
 
 /// Brings the programs of `year` up to date. Returns the command of the Java program, whose
 /// arguments are the command of the Python program.
-pub fn year(place: &Place, kafka: &Kafka) -> Result<Vec<String>, Failure> {
-    let installer = Installer::new(place, kafka);
+pub fn year(workspace: &Workspace, kafka: &Kafka) -> Result<Vec<String>, Failure> {
+    let installer = Installer::new(workspace, kafka);
     let (_, python) = installer.python("confluent-kafka", "year.py")?;
     Ok([installer.with_kafka_jars("year", "Year")?, python].concat())
 }
 
 /// Brings the Java program of `schema-formats` up to date, and returns its command.
-pub fn schema_formats(place: &Place) -> Result<Vec<String>, Failure> {
-    let class_path = Installer::new(place, &Kafka::absent()).compiled("schema-formats")?;
+pub fn schema_formats(workspace: &Workspace) -> Result<Vec<String>, Failure> {
+    let class_path = Installer::new(workspace, &Kafka::absent()).compiled("schema-formats")?;
     Ok(JVM.into_iter().chain([class_path.as_str(), "ringlog.Main"]).map(String::from).collect())
 }
 
@@ -125,9 +129,9 @@ pub struct RegistryClient {
 }
 
 /// Brings the programs of `registry` up to date.
-pub fn registry(place: &Place) -> Result<Vec<RegistryClient>, Failure> {
+pub fn registry(workspace: &Workspace) -> Result<Vec<RegistryClient>, Failure> {
     let kafka = Kafka::absent();
-    let installer = Installer::new(place, &kafka);
+    let installer = Installer::new(workspace, &kafka);
     let client = |name, made: Made| -> Result<_, Failure> {
         let (version, command) = made?;
         Ok(RegistryClient { name, version, command })
@@ -143,8 +147,8 @@ pub fn registry(place: &Place) -> Result<Vec<RegistryClient>, Failure> {
 }
 
 /// Builds the franz-go program of `queues`, and returns its path.
-pub fn queue_program(place: &Place) -> Result<String, Failure> {
-    let (_, mut command) = Installer::new(place, &Kafka::absent()).go("queue", FRANZ_GO)?;
+pub fn queue_program(workspace: &Workspace) -> Result<String, Failure> {
+    let (_, mut command) = Installer::new(workspace, &Kafka::absent()).go("queue", FRANZ_GO)?;
     Ok(command.remove(0))
 }
 
@@ -177,15 +181,15 @@ pub const KAFKA_CLI: &str = "kafka-cli";
 const ALONE: [&str; 3] = ["franz-go", "java", KAFKA_CLI];
 
 struct Installer<'a> {
-    place: &'a Place,
+    workspace: &'a Workspace,
     kafka: &'a Kafka,
     /// `broker/tests/clients`.
     sources: PathBuf,
 }
 
 impl<'a> Installer<'a> {
-    fn new(place: &'a Place, kafka: &'a Kafka) -> Self {
-        Self { place, kafka, sources: place.root().join("broker/tests/clients") }
+    fn new(workspace: &'a Workspace, kafka: &'a Kafka) -> Self {
+        Self { workspace, kafka, sources: workspace.root().join("broker/tests/clients") }
     }
 
     /// Returns the cache folder for these input files, and calls `make` to fill it if necessary.
@@ -201,10 +205,11 @@ impl<'a> Installer<'a> {
                 .map_err(|error| format!("{}: {error}", file.display()))?
                 .hash(&mut hasher);
         }
-        let folder = self.place.cache().join(format!("clients/{name}-{:016x}", hasher.finish()));
+        let folder =
+            self.workspace.cache().join(format!("clients/{name}-{:016x}", hasher.finish()));
         // Another thread or run may be making the same folder.
-        fs::create_dir_all(self.place.cache())?;
-        let lock = fs::File::create(self.place.cache().join(format!("{name}.lock")))?;
+        fs::create_dir_all(self.workspace.cache())?;
+        let lock = fs::File::create(self.workspace.cache().join(format!("{name}.lock")))?;
         lock.lock()?;
         let mark = folder.join("complete");
         if !mark.exists() {

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use ringlog_testkit::place::Place;
 use ringlog_testkit::table::Table;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 use serde::{Deserialize, Serialize};
 
@@ -73,8 +73,8 @@ impl Results {
     }
 
     /// Loads the results that are checked in. They are empty if the file does not exist yet.
-    pub fn listed(place: &Place, suite: Suite) -> Result<Self, Failure> {
-        let path = path_of(place, suite);
+    pub fn listed(workspace: &Workspace, suite: Suite) -> Result<Self, Failure> {
+        let path = path_of(workspace, suite);
         if !path.exists() {
             return Ok(Self::default());
         }
@@ -103,10 +103,10 @@ impl Results {
     }
 
     /// Writes the results and the table.
-    pub fn write(&self, place: &Place) -> Result<(), Failure> {
+    pub fn write(&self, workspace: &Workspace) -> Result<(), Failure> {
         let text = serde_json::to_string_pretty(self)? + "\n";
-        process::write_file(&path_of(place, self.suite), text.as_bytes())?;
-        let path = place.root().join(README);
+        process::write_file(&path_of(workspace, self.suite), text.as_bytes())?;
+        let path = workspace.root().join(README);
         let readme = fs::read_to_string(&path)?;
         process::write_file(&path, self.within(&readme)?.as_bytes())
     }
@@ -212,8 +212,8 @@ fn tool_of(check: &str) -> Option<&str> {
     check.strip_prefix(TOOLS)?.split('/').next()
 }
 
-fn path_of(place: &Place, suite: Suite) -> PathBuf {
-    place.root().join(format!("broker/tests/clients/results{}.json", suite.suffix()))
+fn path_of(workspace: &Workspace, suite: Suite) -> PathBuf {
+    workspace.root().join(format!("broker/tests/clients/results{}.json", suite.suffix()))
 }
 
 #[cfg(test)]
@@ -283,10 +283,10 @@ mod tests {
     #[test]
     fn the_readme_shows_the_results_that_are_checked_in() {
         let folder = std::env::temp_dir();
-        let place = Place::find(Some(folder.clone()), Some(folder)).unwrap();
-        let readme = fs::read_to_string(place.root().join(README)).unwrap();
+        let workspace = Workspace::find(Some(folder.clone()), Some(folder)).unwrap();
+        let readme = fs::read_to_string(workspace.root().join(README)).unwrap();
         for suite in [Suite::Open, Suite::Secure] {
-            let expected = Results::listed(&place, suite).unwrap().within(&readme).unwrap();
+            let expected = Results::listed(&workspace, suite).unwrap().within(&readme).unwrap();
             assert!(expected == readme, "run perf clients --write-readme for {suite:?}");
         }
     }

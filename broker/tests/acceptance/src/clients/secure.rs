@@ -9,7 +9,7 @@ mod site;
 use std::fmt::Write as _;
 
 use ringlog_testkit::Failure;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 pub use self::site::Site;
 use self::site::{Login, Rights};
@@ -96,7 +96,12 @@ impl Case {
 }
 
 /// Runs the wanted checks with one client.
-pub fn run(place: &Place, site: &Site, program: &Program, visit: &Visit<'_>) -> CheckResults {
+pub fn run(
+    workspace: &Workspace,
+    site: &Site,
+    program: &Program,
+    visit: &Visit<'_>,
+) -> CheckResults {
     let mut lines = Vec::new();
     let mut cases = Vec::new();
     for case in CASES.iter().filter(|case| visit.wants(case.0)) {
@@ -109,7 +114,7 @@ pub fn run(place: &Place, site: &Site, program: &Program, visit: &Visit<'_>) -> 
             None => cases.push(case),
         }
     }
-    match attempt(place, site, program, visit, &cases) {
+    match attempt(workspace, site, program, visit, &cases) {
         Ok(judged) => lines.extend(judged),
         Err(why) => lines.extend(cases.iter().map(|it| program::failed(it.0, &why.to_string()))),
     }
@@ -117,7 +122,7 @@ pub fn run(place: &Place, site: &Site, program: &Program, visit: &Visit<'_>) -> 
 }
 
 fn attempt(
-    place: &Place,
+    workspace: &Workspace,
     site: &Site,
     program: &Program,
     visit: &Visit<'_>,
@@ -142,7 +147,7 @@ fn attempt(
     }
     let file = visit.folder.join(format!("{}.attempts", program.name));
     ringlog_testkit::process::write_file(&file, attempts.as_bytes())?;
-    let mut command = install::attempts_command(place, program);
+    let mut command = install::attempts_command(workspace, program);
     command.extend(["--attempts".into(), file.display().to_string()]);
     let (text, ended) = program::output_of(program.name, &command, visit.folder)?;
     ended?;

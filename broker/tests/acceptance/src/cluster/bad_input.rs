@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::kafka::CLUSTER_ID;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Signal;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, eventually, now_ms, process};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
@@ -38,10 +38,10 @@ struct Mistake {
 }
 
 /// Runs the experiment.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "bad input";
     let mut cluster =
-        Cluster::start(place, &Topology::of(&[Kind::Ringlog; 3]), Options::default())?;
+        Cluster::start(workspace, &Topology::of(&[Kind::Ringlog; 3]), Options::default())?;
     cluster.probe()?;
     cluster.create_topic("kept", "--partitions 3")?;
     let arguments =
@@ -85,7 +85,7 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
         cluster.loadgen.run("consume", cluster.any_address(), &words("--topic kept --verify"))?;
     promises.exactly("records kept", read.messages, RECORDS);
     replicas::finish(cluster, promises)?;
-    takeover::run(place, promises)
+    takeover::run(workspace, promises)
 }
 
 fn expect_refusal(

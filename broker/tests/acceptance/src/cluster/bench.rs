@@ -10,8 +10,8 @@ use std::fs;
 use std::time::Duration;
 
 use ringlog_testkit::load::Latency;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::table::Spread;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Cluster, Kind, Options, Quorum, Topology, comma_separated, require, words};
@@ -92,8 +92,12 @@ struct Run {
 }
 
 /// Runs the experiment.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
-    let mut cluster = start(place, arguments, None)?;
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
+    let mut cluster = start(workspace, arguments, None)?;
     let kind = process::run("stat", ["-f".as_ref(), "-c%T".as_ref(), cluster.folder()])?;
     // The full load comes first, so that the brokers have claimed their memory before the latency
     // at a fixed rate is measured.
@@ -109,12 +113,12 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     drop(cluster);
     promises.part = "one distant partition";
     let single = Arguments { partitions: 1, ..*arguments };
-    compare(&mut start(place, &single, Some(DELAY))?, &single, promises)
+    compare(&mut start(workspace, &single, Some(DELAY))?, &single, promises)
 }
 
 /// Starts the six brokers, and warms them up.
 fn start<'a>(
-    place: &'a Place,
+    workspace: &'a Workspace,
     arguments: &Arguments,
     peer_delay: Option<Duration>,
 ) -> Result<Cluster<'a>, Failure> {
@@ -131,7 +135,7 @@ fn start<'a>(
         ..Options::default()
     };
     let topology = Topology { quorum, ..Topology::of(&[[Kind::Ringlog; 3], [other; 3]].concat()) };
-    let mut cluster = Cluster::start(place, &topology, options)?;
+    let mut cluster = Cluster::start(workspace, &topology, options)?;
     println!("warming up:");
     let warmups = (0..warmups).map(|_| (OTHER_IDS, WARMUP_SECONDS));
     for (ids, seconds) in warmups.chain([OTHER_IDS, RINGLOG_IDS].map(|it| (it, arguments.seconds)))

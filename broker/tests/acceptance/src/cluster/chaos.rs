@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Signal;
 use ringlog_testkit::table::Spread;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, now_ms};
 
 use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Quorum, Topology, require};
@@ -154,27 +154,32 @@ struct Step {
 type Stalls = BTreeMap<Fault, Vec<f64>>;
 
 /// Runs the experiment.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "chaos";
-    Kafka::fetch(place)?;
-    install::exactly_once(place, install::Python::CLUSTER)?;
+    Kafka::fetch(workspace)?;
+    install::exactly_once(workspace, install::Python::CLUSTER)?;
     if arguments.tiered {
         let has_apache = arguments.topology.brokers.contains(&Kind::Kafka);
         require(!has_apache, "--tiered needs Ringlog on all brokers")?;
-        s3::install(place)?;
+        s3::install(workspace)?;
     }
     if let Some(lacking) = arguments.faults.iter().find_map(|it| arguments.lacks(*it)) {
         return Err(format!("this fault needs {lacking}").into());
     }
-    sandbox::enter(if arguments.secure { secured::environment(place)? } else { Vec::new() })?;
-    let secrets = arguments.secure.then(|| Secrets::new(place)).transpose()?.map(Rc::new);
+    sandbox::enter(if arguments.secure { secured::environment(workspace)? } else { Vec::new() })?;
+    let secrets = arguments.secure.then(|| Secrets::new(workspace)).transpose()?.map(Rc::new);
 
     let mut began = None;
     let length = Duration::from_secs(60 * arguments.minutes);
     let steps = schedule(arguments)
         .take_while(|_| began.get_or_insert_with(Instant::now).elapsed() < length);
-    let s3 = arguments.tiered.then(|| S3::start(place, host(sandbox::CLIENTS))).transpose()?;
-    let ours = play(place, arguments, &arguments.topology, secrets.clone(), s3, steps, promises)?;
+    let s3 = arguments.tiered.then(|| S3::start(workspace, host(sandbox::CLIENTS))).transpose()?;
+    let ours =
+        play(workspace, arguments, &arguments.topology, secrets.clone(), s3, steps, promises)?;
     if !arguments.compare {
         return Ok(());
     }
@@ -185,7 +190,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         topology.quorum = Quorum::Apache;
     }
     let steps = schedule(arguments).take(ours.values().map(Vec::len).sum());
-    let theirs = play(place, arguments, &topology, secrets, None, steps, promises)?;
+    let theirs = play(workspace, arguments, &topology, secrets, None, steps, promises)?;
 
     promises.part = "comparison";
     let median = |stalls: &[f64]| Spread::of(stalls.iter().copied()).map_or(0.0, |it| it.median);
@@ -240,7 +245,7 @@ fn options(topology: &Topology, secrets: Option<Rc<Secrets>>, s3: Option<&S3>) -
 }
 
 fn play(
-    place: &Place,
+    workspace: &Workspace,
     arguments: &Arguments,
     topology: &Topology,
     secrets: Option<Rc<Secrets>>,
@@ -250,7 +255,7 @@ fn play(
 ) -> Result<Stalls, Failure> {
     let uses_names = arguments.lacks(Fault::NewAddresses).is_none();
     let options = Options { uses_names, ..options(topology, secrets.clone(), s3.as_ref()) };
-    let mut cluster = Cluster::start(place, topology, options)?;
+    let mut cluster = Cluster::start(workspace, topology, options)?;
     cluster.probe()?;
     if secrets.is_some() {
         secured::admit_workload(&mut cluster)?;
@@ -291,7 +296,7 @@ fn play(
     }
     workload.finish(&mut cluster, ClientErrors::Allowed, promises)?;
     // The S3 server's address ends with the cluster's network.
-    s3.as_ref().map(|s3| s3.verify(place, promises)).transpose()?;
+    s3.as_ref().map(|s3| s3.verify(workspace, promises)).transpose()?;
     replicas::finish(cluster, promises)?;
     Ok(stalls)
 }

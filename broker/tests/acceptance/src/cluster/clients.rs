@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use ringlog_testkit::Failure;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 use super::harness::{Cluster, Options, Topology, require};
 use super::word_count::WordCount;
@@ -47,12 +47,16 @@ enum Part {
 }
 
 /// Runs the experiment.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "start";
     require(arguments.topology.brokers.len() == 3, "--brokers: expected three brokers")?;
     let settings = [crate::clients::settings(), vec![SELECTOR]].concat();
     let options = Options { settings, ..Options::default() };
-    let mut cluster = Cluster::start(place, &arguments.topology, options)?;
+    let mut cluster = Cluster::start(workspace, &arguments.topology, options)?;
     for part in &arguments.parts {
         let began = Instant::now();
         match part {
@@ -72,7 +76,7 @@ fn matrix(
     promises: &mut Promises,
 ) -> Result<(), Failure> {
     promises.part = "matrix";
-    let mut programs = install::programs(cluster.place, &cluster.kafka, &arguments.client)?;
+    let mut programs = install::programs(cluster.workspace, &cluster.kafka, &arguments.client)?;
     for program in &mut programs {
         program.command.splice(..0, ["env".into(), "REPLICATION_FACTOR=3".into()]);
     }

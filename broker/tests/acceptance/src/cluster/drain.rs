@@ -5,8 +5,8 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{Signal, Subprocess};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 
 use super::harness::{Cluster, Options, Partition, Topology, require, words};
@@ -17,14 +17,18 @@ fn is_moving(partition: &Partition) -> bool {
 }
 
 /// Runs the experiment.
-pub fn run(place: &Place, topology: &Topology, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    topology: &Topology,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "start";
-    let mut cluster = Cluster::start(place, topology, Options::default())?;
+    let mut cluster = Cluster::start(workspace, topology, Options::default())?;
     cluster.create_topic("drained", "--replica-assignment 1:2,2:3,3:1,1:3,2:1,3:2")?;
     let bootstrap = cluster.bootstrap();
     let flags = words("--topic drained --message-bytes 1000 --messages 20000");
     process::output_of(&mut cluster.loadgen.command("produce", &bootstrap, &flags))?;
-    let program = place.binaries().join("ringlog");
+    let program = workspace.binaries().join("ringlog");
     let ringlog = |line: &str| {
         process::output_of(
             Command::new(&program).args(words(line)).args(["--bootstrap-server", &bootstrap]),
@@ -49,7 +53,7 @@ pub fn run(place: &Place, topology: &Topology, promises: &mut Promises) -> Resul
     // A throttle lets the first records through, so the replicas have to be larger.
     let flags = words("--topic drained --message-bytes 1000 --messages 120000");
     process::output_of(&mut cluster.loadgen.command("produce", &bootstrap, &flags))?;
-    let folder = TemporaryFolder::new(place.work(), "drain")?;
+    let folder = TemporaryFolder::new(workspace.work(), "drain")?;
     for signal in [Signal::TERM, Signal::HUP] {
         // At one byte a second, the moves cannot end.
         let line =

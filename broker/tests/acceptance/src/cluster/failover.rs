@@ -9,9 +9,9 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{Signal, Subprocess};
 use ringlog_testkit::table::Spread;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, now_ms};
 
 use super::harness::{Cluster, Kind, Options, Quorum, Topology, require};
@@ -52,18 +52,22 @@ pub struct ScaleArguments {
     partitions: i32,
 }
 
-fn start(place: &Place, kind: Kind, is_benchmark: bool) -> Result<Cluster<'_>, Failure> {
+fn start(workspace: &Workspace, kind: Kind, is_benchmark: bool) -> Result<Cluster<'_>, Failure> {
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[kind; 3]) };
     let options =
         Options { apache_settings: vec![FETCH_TIMEOUT], is_benchmark, ..Options::default() };
-    Cluster::start(place, &topology, options)
+    Cluster::start(workspace, &topology, options)
 }
 
 /// Runs `cargo acceptance cluster failover`.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "failover";
-    let programs = Programs::install(place, Python::CLUSTER)?;
-    let mut cluster = start(place, arguments.nodes, false)?;
+    let programs = Programs::install(workspace, Python::CLUSTER)?;
+    let mut cluster = start(workspace, arguments.nodes, false)?;
     cluster.probe()?;
     // Node N leads partition N - 1.
     cluster.create_topic(TOPIC, "--replica-assignment 1:2:3,2:3:1,3:1:2")?;
@@ -154,12 +158,12 @@ fn write_without(
 
 /// Runs `cargo acceptance cluster scale`.
 pub fn scale(
-    place: &Place,
+    workspace: &Workspace,
     arguments: &ScaleArguments,
     promises: &mut Promises,
 ) -> Result<(), Failure> {
     promises.part = "scale";
-    let mut cluster = start(place, arguments.nodes, true)?;
+    let mut cluster = start(workspace, arguments.nodes, true)?;
     let began = Instant::now();
     let count = arguments.partitions;
     // One request of Apache Kafka's controller may write at most 10,000 records.

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use ringlog_client::{Bootstrap, Client};
 use ringlog_testkit::metrics::Page;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
 
@@ -28,11 +28,11 @@ const UNEVEN_PERCENT_MAX: f64 = 15.0;
 const NEW: u8 = 4;
 
 /// Runs the experiment.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "start";
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
     let options = Options { settings: vec![THROTTLE], ..Options::default() };
-    let mut cluster = Cluster::start(place, &topology, options)?;
+    let mut cluster = Cluster::start(workspace, &topology, options)?;
     for (topic, partitions, messages) in FILLED {
         cluster.create_topic(topic, &format!("--partitions {partitions}"))?;
         let flags = format!("--topic {topic} --message-bytes 1000 --messages {messages}");

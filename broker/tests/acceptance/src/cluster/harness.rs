@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use ringlog_testkit::kafka::{CLUSTER_ID, Kafka};
 use ringlog_testkit::load::Loadgen;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{Plan, Server};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, http, kafka, process};
 use ringlog_wire::Uuid;
 use serde_json::{Value, json};
@@ -192,7 +192,7 @@ pub struct Cluster<'a> {
     options: Options,
     /// The number of tool calls so far, used to pick the bootstrap broker round-robin.
     tool_calls: usize,
-    pub place: &'a Place,
+    pub workspace: &'a Workspace,
     pub kafka: Kafka,
     pub loadgen: Loadgen,
 }
@@ -200,13 +200,17 @@ pub struct Cluster<'a> {
 /// Starting and stopping.
 impl<'a> Cluster<'a> {
     /// Starts all nodes and waits until the brokers serve clients.
-    pub fn start(place: &'a Place, topology: &Topology, options: Options) -> Result<Self, Failure> {
+    pub fn start(
+        workspace: &'a Workspace,
+        topology: &Topology,
+        options: Options,
+    ) -> Result<Self, Failure> {
         if topology.brokers.len() >= FIRST_CONTROLLER.into() {
             return Err("--brokers: too many".into());
         }
-        let kafka = Kafka::fetch(place)?;
-        let loadgen = Loadgen::new(place.binaries(), None);
-        let folder = TemporaryFolder::new(&std::path::absolute(place.work())?, "cluster")?;
+        let kafka = Kafka::fetch(workspace)?;
+        let loadgen = Loadgen::new(workspace.binaries(), None);
+        let folder = TemporaryFolder::new(&std::path::absolute(workspace.work())?, "cluster")?;
         let controller_ids = if topology.quorum.is_combined() {
             (1..).take(topology.brokers.len())
         } else {
@@ -216,7 +220,7 @@ impl<'a> Cluster<'a> {
             prober: None,
             brokers: BTreeMap::new(),
             controllers: Vec::new(),
-            tools: Tools::start(place, &kafka, folder.path())?,
+            tools: Tools::start(workspace, &kafka, folder.path())?,
             sandbox: options.is_sandboxed.then(Sandbox::new).transpose()?,
             first_disk: None,
             folder,
@@ -224,7 +228,7 @@ impl<'a> Cluster<'a> {
             controller_ids: controller_ids.collect(),
             options,
             tool_calls: 0,
-            place,
+            workspace,
             kafka,
             loadgen,
         };
@@ -354,7 +358,7 @@ impl<'a> Cluster<'a> {
         } else if self.options.release.is_some() || self.quorum != Quorum::Apache {
             flags += &format!(" --cluster-id {CLUSTER_ID}");
         }
-        let under_test = self.place.binaries().join("ringlog");
+        let under_test = self.workspace.binaries().join("ringlog");
         let program = self.options.program.as_ref().unwrap_or(&under_test);
         let mut command = self.options.s3.map_or(Vec::new(), s3::command_prefix);
         command.push(program.display().to_string());

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{
@@ -93,10 +93,10 @@ fn await_metadata(
 }
 
 /// Runs the experiment.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "image";
-    let theirs = play(place, Quorum::Apache)?;
-    let ours = play(place, Quorum::Ringlog)?;
+    let theirs = play(workspace, Quorum::Apache)?;
+    let ours = play(workspace, Quorum::Ringlog)?;
     for (((step, _), theirs), ours) in STEPS.iter().zip(theirs).zip(ours) {
         for record in theirs.difference(&ours) {
             println!("  {step}, only Apache:  {record}");
@@ -111,9 +111,9 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
 }
 
 /// Runs all steps, and returns the image after each.
-fn play(place: &Place, quorum: Quorum) -> Result<Vec<BTreeSet<String>>, Failure> {
+fn play(workspace: &Workspace, quorum: Quorum) -> Result<Vec<BTreeSet<String>>, Failure> {
     let topology = Topology { quorum, ..Topology::of(&[Kind::Ringlog; 3]) };
-    let mut cluster = Cluster::start(place, &topology, Options::default())?;
+    let mut cluster = Cluster::start(workspace, &topology, Options::default())?;
     let log = cluster.data(FIRST_CONTROLLER).join("__cluster_metadata-0");
     let mut images = Vec::new();
     for (name, step) in STEPS {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringlog_client::requests;
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, eventually, now_ms, process};
 use ringlog_wire::api::add_partitions_to_txn::{
     self, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
@@ -37,13 +37,13 @@ const END_TXN: Api = Api { max: 3, ..end_txn::API };
 const RETRANSMISSION: Duration = Duration::from_secs(20);
 
 /// Runs the experiment. Needs root, iproute2 and nftables.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "late marker";
-    Kafka::fetch(place)?;
+    Kafka::fetch(workspace)?;
     sandbox::enter(Vec::new())?;
     let topology = Topology { quorum: Quorum::Ringlog, ..Topology::of(&[Kind::Ringlog; 3]) };
     let options = Options { is_sandboxed: true, ..Options::default() };
-    let mut cluster = Cluster::start(place, &topology, options)?;
+    let mut cluster = Cluster::start(workspace, &topology, options)?;
     cluster.create_topic("__transaction_state", &format!("--replica-assignment {COORDINATOR}"))?;
     cluster.create_topic(TOPIC, &format!("--replica-assignment {LEADER}"))?;
     let mut producer = Producer::new(&cluster)?;

@@ -2,7 +2,7 @@
 //! Ringlog that has taken them over, and against Apache Kafka again. All answers must be the same.
 //! The metadata has a fourth directory, and each broker stops in the middle of a move.
 
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 use serde_json::{Value, json};
 
@@ -16,10 +16,10 @@ const RECORDS: u64 = 64_000;
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// Runs the experiment.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "log directories";
     let options = Options { further_log_dirs: 2, has_metadata_dir: true, ..Options::default() };
-    let mut cluster = Cluster::start(place, &Topology::of(&[Kind::Kafka]), options)?;
+    let mut cluster = Cluster::start(workspace, &Topology::of(&[Kind::Kafka]), options)?;
     cluster.create_topic("moved", &format!("--partitions {PARTITIONS} --replication-factor 1"))?;
     let produce = format!("--topic moved --verify --messages {RECORDS}");
     cluster.loadgen.run("produce", cluster.any_address(), &words(&produce))?;

@@ -2,7 +2,7 @@
 //! reassignment, then one of them in place, on its own directory.
 
 use ringlog_testkit::Failure;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 use super::harness::{Cluster, Kind, Options, Topology};
 use super::replicas::{self, Until};
@@ -14,9 +14,10 @@ const RINGLOG_IDS: [u8; 3] = [4, 5, 6];
 const SWAPPED_ID: u8 = 2;
 
 /// Runs the experiment.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "reassignment";
-    let mut cluster = Cluster::start(place, &Topology::of(&[Kind::Kafka; 3]), Options::default())?;
+    let mut cluster =
+        Cluster::start(workspace, &Topology::of(&[Kind::Kafka; 3]), Options::default())?;
     let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
     for (from, to, kind) in
         [(APACHE_IDS, RINGLOG_IDS, Kind::Ringlog), (RINGLOG_IDS, APACHE_IDS, Kind::Kafka)]

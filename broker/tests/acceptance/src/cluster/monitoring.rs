@@ -15,8 +15,8 @@ use std::rc::Rc;
 use clap::ValueEnum;
 use ringlog_testkit::Failure;
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Subprocess;
+use ringlog_testkit::workspace::Workspace;
 use serde_json::Value;
 
 use self::faults::{Fault, Trial};
@@ -49,16 +49,20 @@ pub struct Arguments {
 }
 
 /// Runs the experiment.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "lag";
-    install::programs(place, &Kafka::fetch(place)?, &[install::KAFKA_CLI.into()])?;
-    s3::install(place)?;
-    sandbox::enter(secured::environment(place)?)?;
-    let secrets = Rc::new(Secrets::new(place)?);
+    install::programs(workspace, &Kafka::fetch(workspace)?, &[install::KAFKA_CLI.into()])?;
+    s3::install(workspace)?;
+    sandbox::enter(secured::environment(workspace)?)?;
+    let secrets = Rc::new(Secrets::new(workspace)?);
     let third = if arguments.with_apache { Kind::Kafka } else { Kind::Ringlog };
     let brokers = [Kind::Ringlog, Kind::Ringlog, third];
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&brokers) };
-    let start_s3 = || S3::start(place, sandbox::host(sandbox::CLIENTS));
+    let start_s3 = || S3::start(workspace, sandbox::host(sandbox::CLIENTS));
     let mut s3 = (!arguments.with_apache).then(start_s3).transpose()?;
     // Large offsets fill the coordinators quickly. Replicas differ once they are compacted.
     let mut settings =
@@ -72,7 +76,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         s3: s3.as_ref().map(|it| it.endpoint),
         ..Options::default()
     };
-    let mut cluster = Cluster::start(place, &topology, options)?;
+    let mut cluster = Cluster::start(workspace, &topology, options)?;
     secured::admit_workload(&mut cluster)?;
     for topic in [ORDERS, LEDGER] {
         cluster.create_topic(topic, "--partitions 6")?;
@@ -84,7 +88,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     commit(&mut cluster, "archive", "single", 0)?;
     commit(&mut cluster, "billing", ORDERS, 0)?;
 
-    let files = place.root().join(FILES);
+    let files = workspace.root().join(FILES);
     let prometheus = Prometheus::start(cluster.folder(), &files.join("alerts.yml"))?;
     for id in cluster.ids() {
         if cluster.kind(id) == Kind::Ringlog {

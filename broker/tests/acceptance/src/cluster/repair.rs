@@ -5,7 +5,7 @@ use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 
 use ringlog_testkit::metrics::Page;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Cluster, Kind, Options, Topology, words};
@@ -16,9 +16,13 @@ const MESSAGES: u64 = 100_000;
 const SEGMENT: &str = "rot-0/00000000000000000000.log";
 
 /// Runs the experiment. Broker 1 must be a Ringlog.
-pub fn run(place: &Place, topology: &Topology, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    topology: &Topology,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "repair";
-    let mut cluster = Cluster::start(place, topology, Options::default())?;
+    let mut cluster = Cluster::start(workspace, topology, Options::default())?;
     cluster.probe()?;
     cluster.create_topic("rot", "--replica-assignment 1:2:3")?;
     let load =

@@ -4,7 +4,7 @@
 
 use ringlog_testkit::Failure;
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 use super::harness::{Cluster, Kind, Options, Quorum, Topology, require};
 use super::replicas::{self, Until};
@@ -27,15 +27,20 @@ pub struct Arguments {
 }
 
 /// Runs the experiment.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "replace";
     let first = arguments.first;
     let second = if first == Kind::Kafka { Kind::Ringlog } else { Kind::Kafka };
     let quorum = if arguments.static_voters { Quorum::CombinedStatic } else { Quorum::Combined };
     let topology = Topology { quorum, ..Topology::of(&[first; 3]) };
     let version = arguments.kafka.as_deref();
-    let apache = version.map(|version| Kafka::fetch_version(place, version)).transpose()?;
-    let mut cluster = Cluster::start(place, &topology, Options { apache, ..Options::default() })?;
+    let apache = version.map(|version| Kafka::fetch_version(workspace, version)).transpose()?;
+    let mut cluster =
+        Cluster::start(workspace, &topology, Options { apache, ..Options::default() })?;
     // By default, Kafka 3 has only the classic protocol of groups.
     let is_classic = version.is_some_and(|version| version.starts_with("3."));
     let protocols = if is_classic { &["classic"] } else { PROTOCOLS };

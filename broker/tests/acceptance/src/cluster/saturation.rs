@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_loadgen::interrupt;
 use ringlog_testkit::load::Running;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Cluster, Kind, Options, Quorum, Topology, words};
@@ -61,11 +61,15 @@ impl Drop for BusyLoops {
 }
 
 /// Runs the experiment.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "saturation";
     interrupt::watch()?;
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
-    let mut cluster = Cluster::start(place, &topology, Options::default())?;
+    let mut cluster = Cluster::start(workspace, &topology, Options::default())?;
     cluster.probe()?;
     cluster.create_topic("load", "--partitions 6")?;
     let (_, epoch) = cluster.await_quorum()?;

@@ -7,7 +7,7 @@
 
 use std::path::PathBuf;
 
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder};
 
 use super::harness::{Cluster, FIRST_CONTROLLER, require};
@@ -26,8 +26,8 @@ const USERS: &str = "user_node=node user_admin=admin user_rdkafka=rdkafka user_s
 const FOLDER: &str = "secrets";
 
 /// The variables that point the clients to their settings.
-pub fn environment(place: &Place) -> Result<Vec<(&'static str, PathBuf)>, Failure> {
-    let folder = TemporaryFolder::path_in(&std::path::absolute(place.work())?, FOLDER);
+pub fn environment(workspace: &Workspace) -> Result<Vec<(&'static str, PathBuf)>, Failure> {
+    let folder = TemporaryFolder::path_in(&std::path::absolute(workspace.work())?, FOLDER);
     Ok(vec![
         ("RINGLOG_COMMAND_CONFIG", folder.join("java.properties")),
         ("KCAT_CONFIG", folder.join("rdkafka.properties")),
@@ -39,8 +39,8 @@ pub struct Secrets(Authority);
 
 impl Secrets {
     /// Makes a certificate authority, the nodes' certificate and the clients' settings.
-    pub fn new(place: &Place) -> Result<Self, Failure> {
-        let secrets = Self(Authority::new(place.work(), FOLDER)?);
+    pub fn new(workspace: &Workspace) -> Result<Self, Failure> {
+        let secrets = Self(Authority::new(workspace.work(), FOLDER)?);
         secrets.issue(VALID_DAYS)?;
         let ca = secrets.0.file("ca.pem");
         let java = |mechanism: &str, module: &str, user: &str| {

@@ -8,8 +8,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::load::Running;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Signal;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Cluster, Options, Partition, Topology, comma_separated, require, words};
@@ -34,10 +34,14 @@ pub struct Arguments {
 }
 
 /// Runs the experiment. Needs root, and a file system with `chattr +i`.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "stalls";
     let options = Options { settings: vec![SESSION_TIMEOUT], ..Options::default() };
-    let mut cluster = Cluster::start(place, &arguments.topology, options)?;
+    let mut cluster = Cluster::start(workspace, &arguments.topology, options)?;
     cluster.probe()?;
     election_under_load(&mut cluster, promises)?;
     failed_follower(&mut cluster, promises)?;

@@ -4,7 +4,7 @@
 
 use std::process::Command;
 
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, http, process};
 
 use super::harness::{Cluster, Kind, Options, RETENTION, Topology, require};
@@ -15,11 +15,11 @@ const APACHE_ID: u8 = 1;
 const RINGLOG_ID: u8 = 2;
 
 /// Runs this part of `bad-input`.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "takeover";
     let apache_settings = vec![LONGER_RETENTION];
     let options = Options { apache_settings, further_log_dirs: 1, ..Options::default() };
-    let mut cluster = Cluster::start(place, &Topology::of(&[Kind::Kafka]), options)?;
+    let mut cluster = Cluster::start(workspace, &Topology::of(&[Kind::Kafka]), options)?;
     cluster.create_topic("spread", "--partitions 4 --replication-factor 1")?;
     cluster.stop_broker(APACHE_ID)?;
     let command = without_retention(cluster.ringlog_command(APACHE_ID));

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{ChildStdin, ChildStdout, Stdio};
 
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Child;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
 use crate::clients::install;
@@ -38,8 +38,12 @@ pub struct Tools {
 
 impl Tools {
     /// Starts the JVM with `folder` as its working directory.
-    pub fn start(place: &Place, kafka: &Kafka, folder: &std::path::Path) -> Result<Self, Failure> {
-        let program = install::programs(place, kafka, &[install::KAFKA_CLI.into()])?.remove(0);
+    pub fn start(
+        workspace: &Workspace,
+        kafka: &Kafka,
+        folder: &std::path::Path,
+    ) -> Result<Self, Failure> {
+        let program = install::programs(workspace, kafka, &[install::KAFKA_CLI.into()])?.remove(0);
         let mut command = process::tethered("");
         command.args(program.command).arg("--serve");
         command.current_dir(folder).stdin(Stdio::piped()).stdout(Stdio::piped());

@@ -8,7 +8,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Cluster, Kind, Options, Quorum, Topology, require};
@@ -28,21 +28,25 @@ pub struct Arguments {
 }
 
 /// Runs the experiment.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "start";
     let old = match &arguments.old {
         Some(path) => path.clone(),
-        None => place.build_commit(&arguments.from)?,
+        None => workspace.build_commit(&arguments.from)?,
     };
     let old = old.canonicalize().map_err(|error| format!("{}: {error}", old.display()))?;
-    let new = place.binaries().join("ringlog").canonicalize()?;
+    let new = workspace.binaries().join("ringlog").canonicalize()?;
     require(old != new, "the old program is the new one")?;
     for (name, program) in [("old version", &old), ("new version", &new)] {
         promises.note(name, ringlog(program, &["--version"])?.trim().into());
     }
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
     let options = Options { program: Some(old.clone()), ..Options::default() };
-    let mut cluster = Cluster::start(place, &topology, options)?;
+    let mut cluster = Cluster::start(workspace, &topology, options)?;
     require_runs(&cluster, 1, &old)?;
     let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
     for (part, program) in [("upgrade", &new), ("rollback", &old)] {

@@ -2,7 +2,7 @@
 //! every broker leads and follows every partition, and a Ringlog is restarted.
 
 use ringlog_testkit::Failure;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 
 use super::harness::{Cluster, Kind, Options, Topology};
 use super::replicas::{self, Until};
@@ -28,11 +28,11 @@ const UPGRADES: [&str; 12] = [
 ];
 
 /// Runs the experiment.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "metadata.version=7";
     let topology = Topology::of(&[Kind::Ringlog, Kind::Ringlog, Kind::Kafka]);
     let options = Options { release: Some(OLDEST_RELEASE), ..Options::default() };
-    let mut cluster = Cluster::start(place, &topology, options)?;
+    let mut cluster = Cluster::start(workspace, &topology, options)?;
     let mut workload = Workload::start(&mut cluster, &["classic"])?;
     exercise(&mut cluster, &mut workload, promises)?;
     for upgrade in UPGRADES {

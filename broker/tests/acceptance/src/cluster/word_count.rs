@@ -25,7 +25,7 @@ pub struct WordCount {
 impl WordCount {
     /// Starts the programs and waits for the first count. `protocol` is `classic` or `streams`.
     pub fn start(cluster: &mut Cluster<'_>, protocol: &str) -> Result<Self, Failure> {
-        let programs = Programs::install(cluster.place, Python::CURRENT)?;
+        let programs = Programs::install(cluster.workspace, Python::CURRENT)?;
         cluster.create_topic("words-in", "--partitions 3")?;
         cluster.create_topic("words-out", "--partitions 3")?;
         let folder = &cluster.folder().join("streams");

@@ -71,7 +71,7 @@ impl Workload {
         cluster: &mut Cluster<'_>,
         protocols: &'static [&'static str],
     ) -> Result<Self, Failure> {
-        let programs = Programs::install(cluster.place, Python::CLUSTER)?;
+        let programs = Programs::install(cluster.workspace, Python::CLUSTER)?;
         for (topic, arguments) in TOPICS {
             cluster.create_topic(topic, arguments)?;
         }

@@ -8,8 +8,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use ringlog_testkit::load::{Loadgen, Running};
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder};
 
 use crate::broker::{Kind, Setup};
@@ -37,7 +37,7 @@ pub struct Arguments {
 
 /// Runs this part. `broker` has further arguments of `ringlog`.
 pub fn measure(
-    place: &Place,
+    workspace: &Workspace,
     arguments: &Arguments,
     broker: &[String],
     promises: &mut Promises,
@@ -46,11 +46,11 @@ pub fn measure(
     if *seconds == 0 {
         return Ok(());
     }
-    let folder = TemporaryFolder::new(place.work(), "compaction")?;
+    let folder = TemporaryFolder::new(workspace.work(), "compaction")?;
     let setup = Setup {
         cpus: SERVER_CPU,
         arguments: &broker.iter().map(String::as_str).collect::<Vec<_>>(),
-        ..Setup::new(place, Kind::Ringlog { shards: 1 }, folder.path())
+        ..Setup::new(workspace, Kind::Ringlog { shards: 1 }, folder.path())
     };
     let server = setup.start()?;
     let words = format!(
@@ -59,7 +59,7 @@ pub fn measure(
         16 << 20
     );
     let words: Vec<&str> = words.split_whitespace().collect();
-    let loadgen = Loadgen::new(place.binaries(), Some(LOAD_CPU));
+    let loadgen = Loadgen::new(workspace.binaries(), Some(LOAD_CPU));
     let running = Running::start(&mut loadgen.command("produce", server.address, &words))?;
     let quarter_seconds = seconds.div_ceil(4);
     let mut peaks_mb = [0.0; 4];

@@ -38,7 +38,7 @@ pub struct Broker<'a> {
 impl<'a> Broker<'a> {
     /// Starts a broker in an empty folder.
     pub fn start(harness: &Harness<'a>, kind: Kind, folder: &'a Path) -> Result<Self, Failure> {
-        let setup = Setup::new(harness.place, kind, folder);
+        let setup = Setup::new(harness.workspace, kind, folder);
         let server = Some(setup.start()?);
         let prober = (kind != Kind::Kafka).then(|| setup.probe(None)).transpose()?;
         Ok(Self { server, prober, setup, restarts: Vec::new() })

@@ -1,7 +1,7 @@
 //! What the parts of `cargo acceptance exactly-once` share.
 
 use fastrand::Rng;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder};
 
 use super::programs::Programs;
@@ -23,7 +23,7 @@ pub struct Pace {
 
 /// What the parts share.
 pub struct Harness<'a> {
-    pub place: &'a Place,
+    pub workspace: &'a Workspace,
     pub kind: Kind,
     pub programs: Programs,
     pub pace: Pace,
@@ -34,7 +34,7 @@ pub struct Harness<'a> {
 impl Harness<'_> {
     pub fn folder(&self) -> Result<TemporaryFolder, Failure> {
         let name = format!("exactly-once-{}", self.promises.part);
-        TemporaryFolder::new(self.place.work(), &name)
+        TemporaryFolder::new(self.workspace.work(), &name)
     }
 
     pub fn chance(&mut self, milliseconds: u64) -> std::time::Duration {

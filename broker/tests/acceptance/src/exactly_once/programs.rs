@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use ringlog_testkit::Failure;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{Signal, Subprocess};
+use ringlog_testkit::workspace::Workspace;
 
 use super::follower::{self, Follower};
 use crate::clients::install;
@@ -21,8 +21,8 @@ pub struct Programs(ExactlyOnce);
 
 impl Programs {
     /// Installs the programs.
-    pub fn install(place: &Place, python: install::Python) -> Result<Self, Failure> {
-        Ok(Self(install::exactly_once(place, python)?))
+    pub fn install(workspace: &Workspace, python: install::Python) -> Result<Self, Failure> {
+        Ok(Self(install::exactly_once(workspace, python)?))
     }
 
     /// The command that runs a Java class. The JVM unpacks native libraries into `temporary`.

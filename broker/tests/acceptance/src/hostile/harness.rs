@@ -6,8 +6,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::load::Loadgen;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{SERVER_CPU, Server};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder};
 
 use super::probe::{self, Overdue};
@@ -34,7 +34,7 @@ pub struct Pace {
 
 /// What the parts share.
 pub struct Harness<'a> {
-    pub place: &'a Place,
+    pub workspace: &'a Workspace,
     pub loadgen: Loadgen,
     pub pace: Pace,
     pub seed: u64,
@@ -70,7 +70,7 @@ impl fmt::Display for P99s {
 
 impl<'a> Harness<'a> {
     pub fn folder(&self) -> Result<TemporaryFolder, Failure> {
-        TemporaryFolder::new(self.place.work(), &format!("hostile-{}", self.promises.part))
+        TemporaryFolder::new(self.workspace.work(), &format!("hostile-{}", self.promises.part))
     }
 
     pub fn setup<'s>(
@@ -86,7 +86,7 @@ impl<'a> Harness<'a> {
             cpus: SERVER_CPU,
             settings,
             arguments,
-            ..Setup::new(self.place, Kind::Ringlog { shards: 1 }, folder.path())
+            ..Setup::new(self.workspace, Kind::Ringlog { shards: 1 }, folder.path())
         }
     }
 

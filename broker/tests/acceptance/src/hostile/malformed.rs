@@ -38,7 +38,7 @@ struct Outcomes {
 }
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
-    let seeds = seeds(harness.place.root())?;
+    let seeds = seeds(harness.workspace.root())?;
     let folder = harness.folder()?;
     let settings = ["auto.create.topics.enable=false"];
     // With a small node id, a mutation would soon be a valid request to unregister this broker.

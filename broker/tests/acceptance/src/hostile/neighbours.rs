@@ -60,7 +60,7 @@ pub fn throttled(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let setup = Setup { kind: Kind::Ringlog { shards: 2 }, cpus: "0,1", ..setup };
     let server = setup.start()?;
     let prober = setup.probe(None)?;
-    let mut quota = Command::new(harness.place.binaries().join("ringlog"));
+    let mut quota = Command::new(harness.workspace.binaries().join("ringlog"));
     quota.args(["quota", "set", "--bootstrap-server", &setup.address().to_string()]);
     quota.args(["--client", ringlog_loadgen::net::control::CLIENT_ID]);
     process::output_of(quota.arg(format!("producer_byte_rate={}", QUOTA_MB * 1e6)))?;
@@ -87,7 +87,7 @@ pub fn throttled(harness: &mut Harness<'_>) -> Result<(), Failure> {
 /// Strangers make handshakes on a second listener. The broker's helper shares the shard's core.
 pub fn handshakes(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
-    let authority = Authority::new(harness.place.work(), "secrets")?;
+    let authority = Authority::new(harness.workspace.work(), "secrets")?;
     authority.issue("node", "IP:127.0.0.1")?;
     let setup = harness.setup(&folder, &BROKER, &[]);
     let secured = SocketAddr::new(setup.address().ip(), setup.port + 1);

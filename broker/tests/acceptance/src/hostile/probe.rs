@@ -74,6 +74,6 @@ pub fn p99_us(samples: &[Sample]) -> f64 {
         .map(|sample| sample.latency.map_or(f64::INFINITY, |it| it.as_secs_f64() * 1e6))
         .collect();
     latencies.sort_by(f64::total_cmp);
-    let place = (latencies.len() * 99).div_ceil(100).saturating_sub(1);
-    latencies.get(place).copied().unwrap_or(f64::INFINITY)
+    let workspace = (latencies.len() * 99).div_ceil(100).saturating_sub(1);
+    latencies.get(workspace).copied().unwrap_or(f64::INFINITY)
 }

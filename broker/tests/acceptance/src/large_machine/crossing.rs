@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::metrics::Page;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder};
 
 use super::Broker;
@@ -50,11 +50,16 @@ impl Counters {
 }
 
 /// Measures requests to 1, 16 and 64 partitions, with each number of shards.
-pub fn count(place: &Place, shards: &[u16], promises: &mut Promises) -> Result<(), Failure> {
+pub fn count(
+    workspace: &Workspace,
+    shards: &[u16],
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "crossing";
     for &shards in shards {
-        let folder = TemporaryFolder::new(place.work(), "crossing")?;
-        let broker = Broker::start(place, folder.path(), shards, &[folder.path().join("data")])?;
+        let folder = TemporaryFolder::new(workspace.work(), "crossing")?;
+        let broker =
+            Broker::start(workspace, folder.path(), shards, &[folder.path().join("data")])?;
         Connection::open(broker.server.address)?.create(TOPIC, PARTITIONS, "")?;
         // This opens all logs, and gives them their first memory.
         produce(&broker, PARTITIONS as u16, 1024)?;

@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use ringlog_testkit::load::Running;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually, http};
 
 use super::Broker;
@@ -39,22 +39,22 @@ struct WithDisks {
 }
 
 impl WithDisks {
-    fn start(place: &Place, disks: u8) -> Result<WithDisks, Failure> {
-        let folder = TemporaryFolder::new(place.work(), "disks")?;
+    fn start(workspace: &Workspace, disks: u8) -> Result<WithDisks, Failure> {
+        let folder = TemporaryFolder::new(workspace.work(), "disks")?;
         let paths = Vec::from_iter((0..disks).map(|it| folder.path().join(format!("disk-{it}"))));
         let disks = paths.iter().map(|it| Disk::mount(it, DISK_BYTES)).collect::<Result<_, _>>()?;
         let log_dirs = Vec::from_iter(paths.iter().map(|it| it.join("data")));
-        let broker = Broker::start(place, folder.path(), 2, &log_dirs)?;
+        let broker = Broker::start(workspace, folder.path(), 2, &log_dirs)?;
         Ok(WithDisks { broker, disks, log_dirs, _folder: folder })
     }
 }
 
 /// Measures the highest rate with one throttled disk and with two.
-pub fn throttle(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn throttle(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "throttled-disks";
     let limit = DISK_RATE as f64 / 1e6;
-    let one = megabytes_per_second(place, 1)?;
-    let two = megabytes_per_second(place, 2)?;
+    let one = megabytes_per_second(workspace, 1)?;
+    let two = megabytes_per_second(workspace, 2)?;
     promises.note("the limit of each disk", format!("{limit} MB/s"));
     promises.at_most("acknowledged with one disk", one, limit * THROTTLED_MAX, "MB/s");
     promises.at_most("acknowledged with two disks", two, 2.0 * limit * THROTTLED_MAX, "MB/s");
@@ -63,8 +63,8 @@ pub fn throttle(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     Ok(())
 }
 
-fn megabytes_per_second(place: &Place, disks: u8) -> Result<f64, Failure> {
-    let WithDisks { broker, disks, _folder, .. } = WithDisks::start(place, disks)?;
+fn megabytes_per_second(workspace: &Workspace, disks: u8) -> Result<f64, Failure> {
+    let WithDisks { broker, disks, _folder, .. } = WithDisks::start(workspace, disks)?;
     let throttled = sandbox::throttle_writes(broker.server.id(), &disks, DISK_RATE)?;
     // The warm-up fills the broker's memory, which takes writes faster than the disks do.
     let line = "--partitions 12 --message-bytes 1000 --warmup 20 --duration 40";
@@ -75,9 +75,9 @@ fn megabytes_per_second(place: &Place, disks: u8) -> Result<f64, Failure> {
 }
 
 /// Writes to one partition on each of three disks, and freezes one of the disks for a while.
-pub fn freeze(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn freeze(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "frozen-disk";
-    let WithDisks { broker, disks, log_dirs, _folder } = WithDisks::start(place, 3)?;
+    let WithDisks { broker, disks, log_dirs, _folder } = WithDisks::start(workspace, 3)?;
     let address = broker.server.address;
     let mut producers = Vec::new();
     let topics = ["a", "b", "c"];

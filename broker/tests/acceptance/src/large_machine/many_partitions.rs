@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Instant;
 
 use ringlog_testkit::load::{Loadgen, Report, Running};
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Server;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually, http};
 
 use crate::broker::{Kind, Setup};
@@ -19,12 +19,12 @@ const LOAD: &str = "produce --json --append --partitions 5000 --rate 5000 --mess
 const GRACE_SECONDS: f64 = 30.0;
 
 /// Runs the part with this many topics.
-pub fn measure(place: &Place, topics: u16, promises: &mut Promises) -> Result<(), Failure> {
+pub fn measure(workspace: &Workspace, topics: u16, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "many-partitions";
-    let folder = TemporaryFolder::new(place.work(), "many-partitions")?;
+    let folder = TemporaryFolder::new(workspace.work(), "many-partitions")?;
     let setup = Setup {
         arguments: &["--memory", "4G"],
-        ..Setup::new(place, Kind::Ringlog { shards: 1 }, folder.path())
+        ..Setup::new(workspace, Kind::Ringlog { shards: 1 }, folder.path())
     };
     let acks = folder.path().join("acknowledged.txt").display().to_string();
     let common = format!("--topic many --topics {topics} --verify --timeout 300");
@@ -32,7 +32,7 @@ pub fn measure(place: &Place, topics: u16, promises: &mut Promises) -> Result<()
     let seconds = 2 * u32::from(topics);
     let produce = |timing: String| -> Result<Report, Failure> {
         let options = format!("{LOAD} {common} {timing} --bootstrap-server {}", setup.address());
-        let mut command = Command::new(place.binaries().join("ringlog-loadgen"));
+        let mut command = Command::new(workspace.binaries().join("ringlog-loadgen"));
         command.args(words(&options)).args(["--ack-log", &acks]);
         Ok(Running::start(&mut command)?.finish()?.ok_or("the producers have failed")?)
     };
@@ -51,7 +51,7 @@ pub fn measure(place: &Place, topics: u16, promises: &mut Promises) -> Result<()
     let (server, start_seconds) = timed(|| start(&setup))?;
 
     let check = [words(&common), vec!["--check-acks", &acks]].concat();
-    let read = Loadgen::new(place.binaries(), None).run("consume", setup.address(), &check)?;
+    let read = Loadgen::new(workspace.binaries(), None).run("consume", setup.address(), &check)?;
     let acknowledged = before.messages_total + measured.messages_total + after.messages_total;
     promises.exactly("records after all restarts", read.messages_total, acknowledged);
     let p99_ms = measured.latency.ok_or("no latency was measured")?.p99_us / 1000.0;

@@ -5,8 +5,8 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Server;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually};
 
 use crate::broker::{Kind, Setup};
@@ -33,12 +33,12 @@ struct Broker {
 }
 
 impl Broker {
-    fn start(place: &Place, kind: Kind, name: &str) -> Result<Broker, Failure> {
-        let folder = TemporaryFolder::new(place.work(), name)?;
+    fn start(workspace: &Workspace, kind: Kind, name: &str) -> Result<Broker, Failure> {
+        let folder = TemporaryFolder::new(workspace.work(), name)?;
         let mount_point = folder.path().join("disk");
         let disk = Disk::mount(&mount_point, 64 << 30)?;
         let server =
-            Setup { is_measured: false, ..Setup::new(place, kind, &mount_point) }.start()?;
+            Setup { is_measured: false, ..Setup::new(workspace, kind, &mount_point) }.start()?;
         let mut connection = Connection::open(server.address)?;
         connection.create(TOPIC, PARTITIONS, "")?;
         let mut broker = Broker { connection, _server: server, disk, _folder: folder };
@@ -58,11 +58,11 @@ impl Broker {
 }
 
 /// Ringlog may cost its disk at most twice as much as Apache Kafka does.
-pub fn count(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn count(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "slow-partitions";
     let mut brokers = [
-        Broker::start(place, Kind::Ringlog { shards: 2 }, "slow-ringlog")?,
-        Broker::start(place, Kind::Kafka, "slow-kafka")?,
+        Broker::start(workspace, Kind::Ringlog { shards: 2 }, "slow-ringlog")?,
+        Broker::start(workspace, Kind::Kafka, "slow-kafka")?,
     ];
     // During the first minute, the kernel still writes the new files.
     write_slowly(&mut brokers, 1)?;

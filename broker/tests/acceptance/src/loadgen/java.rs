@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::Running;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{self, LOAD_CPU, SERVER_CPU, Subprocess};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder};
 use serde_json::Value;
 
@@ -43,28 +43,28 @@ struct Load {
 }
 
 /// Runs the comparisons on both brokers.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     for (name, kind) in [("Ringlog", Kind::Ringlog { shards: 1 }), ("Kafka", Kind::Kafka)] {
         promises.part = name;
-        let folder = TemporaryFolder::new(place.work(), "java-broker")?;
+        let folder = TemporaryFolder::new(workspace.work(), "java-broker")?;
         let server =
-            Setup { cpus: SERVER_CPU, ..Setup::new(place, kind, folder.path()) }.start()?;
+            Setup { cpus: SERVER_CPU, ..Setup::new(workspace, kind, folder.path()) }.start()?;
         let address = server.address;
         Connection::open(address)?.create("keyed", KEYED_PARTITIONS, "")?;
         if kind == Kind::Kafka {
             // More producers send more requests, so the JVM compiles their code sooner.
             run_generator(
-                place,
+                workspace,
                 address,
                 Load { producers: 8, rate: 4_000, ..LOW },
                 KAFKA_WARM_UP,
             )?;
         }
-        let high = compare(place, address, HIGH, promises)?;
-        let low = compare(place, address, LOW, promises)?;
+        let high = compare(workspace, address, HIGH, promises)?;
+        let low = compare(workspace, address, LOW, promises)?;
         promises.at_least("growth of Java's batches with the rate", high / low, 1.5, "times");
         Connection::open(address)?.create("sticky", 100, "")?;
-        compare(place, address, STICKY, promises)?;
+        compare(workspace, address, STICKY, promises)?;
         server.stop()?;
     }
     Ok(())
@@ -72,12 +72,13 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
 
 /// Runs one client after the other, and returns Java's messages per batch.
 fn compare(
-    place: &Place,
+    workspace: &Workspace,
     address: SocketAddr,
     load: Load,
     promises: &mut Promises,
 ) -> Result<f64, Failure> {
-    let reports = [run_java(place, address, load)?, run_generator(place, address, load, SECONDS)?];
+    let reports =
+        [run_java(workspace, address, load)?, run_generator(workspace, address, load, SECONDS)?];
     // A missing figure is not a number, which is within no tolerance.
     let number = |value: &Value| value.as_f64().unwrap_or(f64::NAN);
     let ratio = |a: &str, b: &str| reports.each_ref().map(|it| number(&it[a]) / number(&it[b]));
@@ -103,20 +104,20 @@ fn compare(
     Ok(ratio("messages", "batches")[0])
 }
 
-fn run_java(place: &Place, address: SocketAddr, load: Load) -> Result<Value, Failure> {
+fn run_java(workspace: &Workspace, address: SocketAddr, load: Load) -> Result<Value, Failure> {
     let Load { workload, producers, rate } = load;
     let line = format!("{address} {workload} {producers} {rate} {JAVA_WARM_UP} {SECONDS}");
     let mut command = process::tethered(&LOAD_CPU.to_string());
-    command.args(words(JAVA)).args(["-cp", &Kafka::fetch(place)?.class_path()]);
-    command.arg(place.root().join("broker/tests/clients/FixedRate.java")).args(words(&line));
-    let folder = TemporaryFolder::new(place.work(), "java")?;
+    command.args(words(JAVA)).args(["-cp", &Kafka::fetch(workspace)?.class_path()]);
+    command.arg(workspace.root().join("broker/tests/clients/FixedRate.java")).args(words(&line));
+    let folder = TemporaryFolder::new(workspace.work(), "java")?;
     let [output, log] = ["java.out", "java.log"].map(|name| folder.path().join(name));
     let java = Subprocess::spawn("Java", &mut command, &output, &log)?;
     Ok(serde_json::from_str(&java.finish(Duration::from_secs(120))?)?)
 }
 
 fn run_generator(
-    place: &Place,
+    workspace: &Workspace,
     address: SocketAddr,
     Load { workload, producers, rate }: Load,
     seconds: u32,
@@ -126,6 +127,6 @@ fn run_generator(
          --rate {rate} --groups 1 --commit-ms 0 --warmup 2 --duration {seconds} \
          --cpus {LOAD_CPU} --json"
     );
-    let report = Running::start(&mut loadgen(place, &line))?.finish()?;
+    let report = Running::start(&mut loadgen(workspace, &line))?.finish()?;
     Ok(report.ok_or(format!("`{line}` did not start"))?.raw)
 }

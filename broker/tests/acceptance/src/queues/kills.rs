@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use fastrand::Rng;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, now_ms};
 
 use super::Arguments;
@@ -20,12 +20,17 @@ const SESSION: [&str; 2] = ["broker.session.timeout.ms=3000", "broker.heartbeat.
 const WORK_MS: u32 = 40;
 
 /// Runs the part.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     let jobs = arguments.jobs.unwrap_or(arguments.size(60_000, 1_000_000));
     let kills = arguments.kills.unwrap_or(arguments.size(6, 50));
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
     let settings = [&workers::SETTINGS[..], &SESSION].concat();
-    let mut cluster = Cluster::start(place, &topology, Options { settings, ..Options::default() })?;
+    let mut cluster =
+        Cluster::start(workspace, &topology, Options { settings, ..Options::default() })?;
     cluster.probe()?;
     let mut workers = Workers::start(&cluster, WORK_MS)?;
     let mut random = Rng::with_seed(arguments.seed);

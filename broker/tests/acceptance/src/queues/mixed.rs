@@ -1,7 +1,7 @@
 //! Two Ringlog brokers join a cluster that Apache Kafka has formatted with its default features.
 //! A queue and a Kafka Streams application keep working while three roles move between the brokers.
 
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, now_ms};
 
 use super::Arguments;
@@ -24,10 +24,14 @@ const STREAMS_SETTINGS: [&str; 2] =
 const WORK_MS: u32 = 1000;
 
 /// Runs the part.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     let settings = [&workers::SETTINGS[..], &STREAMS_SETTINGS].concat();
     let options = Options { settings, ..Options::default() };
-    let mut cluster = Cluster::start(place, &Topology::of(&[Kind::Kafka]), options)?;
+    let mut cluster = Cluster::start(workspace, &Topology::of(&[Kind::Kafka]), options)?;
     for id in [2, 3] {
         cluster.start_broker(id, Kind::Ringlog)?;
     }
@@ -54,8 +58,8 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         workers.await_jobs(&mut cluster, 0)?;
         words.await_progress()?;
         require_stable(&mut cluster)?;
-        let place = |(role, id)| format!("{role} on {:?}", cluster.kind(id));
-        let places: Vec<_> = ROLES.into_iter().zip(brokers).map(place).collect();
+        let workspace = |(role, id)| format!("{role} on {:?}", cluster.kind(id));
+        let places: Vec<_> = ROLES.into_iter().zip(brokers).map(workspace).collect();
         promises.note(
             &places.join(", "),
             format!("both work; {waiting} jobs were left after the move"),

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Subprocess;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 
 use super::Arguments;
@@ -106,15 +106,19 @@ const PREFIX: &str = "queues.";
 const PROGRAM_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// Runs the part `clients`.
-pub fn clients(place: &Place, arguments: &Arguments, found: &mut Promises) -> Result<(), Failure> {
-    let kafka = Kafka::fetch(place)?;
-    let programs = install::share_scripts(place, &kafka)?;
-    compare(place, arguments, "answers-kafka.txt", found, |address, folder| {
+pub fn clients(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    found: &mut Promises,
+) -> Result<(), Failure> {
+    let kafka = Kafka::fetch(workspace)?;
+    let programs = install::share_scripts(workspace, &kafka)?;
+    compare(workspace, arguments, "answers-kafka.txt", found, |address, folder| {
         let with = |command: &[String], name: &str| {
             [command, &[address.to_string(), name.into()]].concat()
         };
         let commands = [
-            ("franz-go", Queue::new(place, address, "franz-go")?.command("script")),
+            ("franz-go", Queue::new(workspace, address, "franz-go")?.command("script")),
             ("confluent-kafka", with(&programs.python, "confluent-kafka")),
             ("java", with(&programs.java, PREFIX)),
         ];
@@ -122,14 +126,18 @@ pub fn clients(place: &Place, arguments: &Arguments, found: &mut Promises) -> Re
         for (name, command) in commands {
             transcript += &Subprocess::start(name, &command, folder)?.finish(PROGRAM_WAIT_MAX)?;
         }
-        Ok(transcript + &ask_tools(&mut Tools::start(place, &kafka, folder)?, address))
+        Ok(transcript + &ask_tools(&mut Tools::start(workspace, &kafka, folder)?, address))
     })
 }
 
 /// Runs the part `streams`.
-pub fn streams(place: &Place, arguments: &Arguments, found: &mut Promises) -> Result<(), Failure> {
-    let programs = Programs::install(place, Python::CURRENT)?;
-    compare(place, arguments, "results-kafka.txt", found, |address, folder| {
+pub fn streams(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    found: &mut Promises,
+) -> Result<(), Failure> {
+    let programs = Programs::install(workspace, Python::CURRENT)?;
+    compare(workspace, arguments, "results-kafka.txt", found, |address, folder| {
         let state = folder.join("state").display().to_string();
         let options = ["--application", "shop", "--state", &state];
         let command = programs.ours(512, folder, "protocols", address, &options);
@@ -161,7 +169,7 @@ fn ask_tools(tools: &mut Tools, address: SocketAddr) -> String {
 
 /// Lets `ask` make a transcript on each broker. A quick run takes Apache Kafka's from `file`.
 fn compare(
-    place: &Place,
+    workspace: &Workspace,
     arguments: &Arguments,
     file: &str,
     promises: &mut Promises,
@@ -170,8 +178,8 @@ fn compare(
     let ringlog = Kind::Ringlog { shards: 2 };
     let transcript_of = |kind: Kind, name: &str| -> Result<String, Failure> {
         println!("    {name}");
-        let folder = TemporaryFolder::new(place.work(), &format!("{}-{name}", promises.part))?;
-        let setup = Setup::new(place, kind, folder.path());
+        let folder = TemporaryFolder::new(workspace.work(), &format!("{}-{name}", promises.part))?;
+        let setup = Setup::new(workspace, kind, folder.path());
         let flags = &["--http-listen", "none", "--cpus", "none", "--spin-micros", "0"];
         let setup = Setup { settings: &SETTINGS, arguments: flags, is_measured: false, ..setup };
         let server = setup.start()?;
@@ -179,7 +187,7 @@ fn compare(
         server.stop()?;
         transcript
     };
-    let saved = place.root().join("broker/tests/clients/queues").join(file);
+    let saved = workspace.root().join("broker/tests/clients/queues").join(file);
     let theirs = if arguments.quick && !arguments.save_answers {
         fs::read_to_string(&saved)?
     } else {

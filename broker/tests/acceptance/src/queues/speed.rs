@@ -10,10 +10,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::load::Loadgen;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server};
 use ringlog_testkit::table::{Spread, significant};
 use ringlog_testkit::warm_up::WarmUp;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 
 use super::Arguments;
@@ -72,9 +72,15 @@ struct Consumers<'a> {
 }
 
 /// Runs the part.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
-    let mut sides =
-        [Side::start(place, Kind::Ringlog { shards: 1 })?, Side::start(place, Kind::Kafka)?];
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
+    let mut sides = [
+        Side::start(workspace, Kind::Ringlog { shards: 1 })?,
+        Side::start(workspace, Kind::Kafka)?,
+    ];
     let records = arguments.records;
     let pairs = arguments.pairs.unwrap_or(arguments.size(1, 5));
     let shape = format!("{PARTITIONS} partitions, jobs of 100 bytes in batches of 100");
@@ -113,24 +119,24 @@ fn report(count: u32, sides: &[Side; 2], rounds: &[Vec<Round>; 2], promises: &mu
 }
 
 impl Side {
-    fn start(place: &Place, kind: Kind) -> Result<Self, Failure> {
+    fn start(workspace: &Workspace, kind: Kind) -> Result<Self, Failure> {
         let (name, warm_up_min) = match kind {
             Kind::Kafka => ("Kafka", KAFKA_WARM_UP),
             Kind::Ringlog { .. } => ("Ringlog", Duration::ZERO),
         };
-        let folder = TemporaryFolder::new(place.work(), &format!("speed-{name}"))?;
+        let folder = TemporaryFolder::new(workspace.work(), &format!("speed-{name}"))?;
         let setup = Setup {
             cpus: SERVER_CPU,
 
             arguments: &["--http-listen", "none"],
-            ..Setup::new(place, kind, folder.path())
+            ..Setup::new(workspace, kind, folder.path())
         };
         let server = setup.start()?;
         // Apache Kafka accepts connections before it serves them.
         Connection::open(server.address)?;
-        let queue = Queue::new(place, server.address, JOBS)?;
+        let queue = Queue::new(workspace, server.address, JOBS)?;
         queue.run(&format!("create --partitions {PARTITIONS}"))?;
-        let loadgen = Loadgen::new(place.binaries(), Some(LOAD_CPU));
+        let loadgen = Loadgen::new(workspace.binaries(), Some(LOAD_CPU));
         Ok(Self { name, server, queue, loadgen, warm_up_min, _folder: folder })
     }
 }

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Subprocess;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, now_ms, process};
 
 use super::ledger::Ledger;
@@ -47,8 +47,12 @@ pub struct Queue {
 
 impl Queue {
     /// Builds the program. The topic and the share group are both called `name`.
-    pub fn new(place: &Place, bootstrap: impl ToString, name: &str) -> Result<Self, Failure> {
-        let program = install::queue_program(place)?;
+    pub fn new(
+        workspace: &Workspace,
+        bootstrap: impl ToString,
+        name: &str,
+    ) -> Result<Self, Failure> {
+        let program = install::queue_program(workspace)?;
         Ok(Self { program, bootstrap: bootstrap.to_string(), name: name.into() })
     }
 
@@ -89,7 +93,7 @@ pub struct Workers {
 impl Workers {
     /// Creates the queue and starts the workers. Each takes 200 jobs, and holds them for `work_ms`.
     pub fn start(cluster: &Cluster<'_>, work_ms: u32) -> Result<Self, Failure> {
-        let queue = Queue::new(cluster.place, cluster.bootstrap(), JOBS)?;
+        let queue = Queue::new(cluster.workspace, cluster.bootstrap(), JOBS)?;
         queue.run(&format!("create --partitions {PARTITIONS}"))?;
         let (running, producer, outages, ledger) = Default::default();
         let command = queue.command(&format!("work --records 200 --work {work_ms}ms"));

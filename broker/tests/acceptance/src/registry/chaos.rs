@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{self, Signal};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, http};
 use serde_json::{Value, json};
 
@@ -57,13 +57,17 @@ enum Fault {
 }
 
 /// Runs the part.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "chaos";
-    Kafka::fetch(place)?;
+    Kafka::fetch(workspace)?;
     sandbox::enter(Vec::new())?;
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
     let options = Options { settings: SETTINGS.into(), is_sandboxed: true, ..Options::default() };
-    let mut cluster = Cluster::start(place, &topology, options)?;
+    let mut cluster = Cluster::start(workspace, &topology, options)?;
     let nodes = NODES.map(|id| cluster.http_address(id)).into();
     let clients = Clients { nodes, ..Clients::default() };
     let mut random = Rng::with_seed(arguments.seed);

@@ -13,8 +13,8 @@ use std::process::Command;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::output_of;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, now_ms};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use serde_json::{Value, json};
@@ -28,11 +28,11 @@ use crate::promises::Promises;
 const FORMATS: &str = include_str!("../../../clients/registry/formats.json");
 
 /// Runs the part.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "clients";
-    let clients = &install::registry(place)?;
-    let folder = TemporaryFolder::new(place.work(), "registry-clients")?;
-    let setup = Setup::new(place, Kind::Ringlog { shards: 1 }, folder.path());
+    let clients = &install::registry(workspace)?;
+    let folder = TemporaryFolder::new(workspace.work(), "registry-clients")?;
+    let setup = Setup::new(workspace, Kind::Ringlog { shards: 1 }, folder.path());
     let broker = setup.start()?;
     let url = format!("http://{}", setup.http_address());
     let call = |client: &RegistryClient, step, cases: &[Value]| -> Result<Vec<Value>, Failure> {
@@ -86,7 +86,7 @@ fn consume(setup: &Setup<'_>, case: &Value) -> Result<Value, Failure> {
     let mut connection = Connection::open(setup.address())?;
     connection.create(topic, 1, "")?;
     connection.append(topic, batch.finish())?;
-    let mut command = Command::new(setup.place.binaries().join("ringlog"));
+    let mut command = Command::new(setup.workspace.binaries().join("ringlog"));
     command.args(["consume", topic, "--bootstrap-server", &setup.address().to_string()]);
     let text = output_of(&mut command)?;
     Ok(serde_json::from_str(&text).unwrap_or(Value::String(text)))

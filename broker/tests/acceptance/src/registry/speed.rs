@@ -6,9 +6,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::load::Loadgen;
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{self, Server};
 use ringlog_testkit::table::Spread;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, eventually, http, now_ms};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use serde_json::json;
@@ -44,12 +44,16 @@ struct Bench<'a> {
 }
 
 /// Runs the part.
-pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
     promises.part = "speed";
     promises.ignores_speed = arguments.quick;
     process::pin_to(1)?;
-    let folder = TemporaryFolder::new(place.work(), "registry-speed")?;
-    let setup = Setup::new(place, Kind::Ringlog { shards: 1 }, folder.path());
+    let folder = TemporaryFolder::new(workspace.work(), "registry-speed")?;
+    let setup = Setup::new(workspace, Kind::Ringlog { shards: 1 }, folder.path());
     let bench = Bench {
         setup: Setup { cpus: "0", arguments: &["--memory", "1G"], ..setup },
         versions: if arguments.quick { 2000 } else { 100_000 },
@@ -163,7 +167,7 @@ impl Bench<'_> {
             "--topic load --producers 16 --message-bytes 100 --batch-messages 1 --duration {}",
             self.duration.as_secs()
         );
-        let loadgen = Loadgen::new(self.setup.place.binaries(), Some(1));
+        let loadgen = Loadgen::new(self.setup.workspace.binaries(), Some(1));
         let rate = loadgen.run("produce", broker.address, &words(&load))?.messages_per_second;
         println!("    {}: {rate:.0} messages/s", if is_loaded { "loaded" } else { "untouched" });
         Connection::open(broker.address)?.delete("load")?;

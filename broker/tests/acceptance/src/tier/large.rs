@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::Failure;
 use ringlog_testkit::metrics::Page;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_wire::api::list_offsets::{EARLIEST_LOCAL, LATEST_TIERED};
 
 use super::stream::{self, Stream};
@@ -48,7 +48,7 @@ pub struct Large<'a> {
 
 impl<'a> Large<'a> {
     /// Starts the brokers and writes the partition. It is tiered if there is an S3 server.
-    pub fn write(place: &'a Place, sizes: Sizes, s3: Option<S3>) -> Result<Self, Failure> {
+    pub fn write(workspace: &'a Workspace, sizes: Sizes, s3: Option<S3>) -> Result<Self, Failure> {
         let options = Options {
             settings: vec![stream::SETTING],
             is_benchmark: true,
@@ -57,7 +57,7 @@ impl<'a> Large<'a> {
             ..Options::default()
         };
         let topology = Topology { quorum: Quorum::Ringlog, ..Topology::of(&[Kind::Ringlog; 2]) };
-        let mut cluster = Cluster::start(place, &topology, options)?;
+        let mut cluster = Cluster::start(workspace, &topology, options)?;
         let mut settings =
             format!("segment.bytes={} file.delete.delay.ms=0", sizes.segment_bytes());
         if s3.is_some() {
@@ -85,11 +85,12 @@ impl<'a> Large<'a> {
     /// Writes the partition through the small disk, and waits until all closed segments are
     /// uploaded.
     pub fn write_tiered(
-        place: &'a Place,
+        workspace: &'a Workspace,
         sizes: Sizes,
         promises: &mut Promises,
     ) -> Result<Self, Failure> {
-        let mut large = Self::write(place, sizes, Some(S3::start(place, Ipv4Addr::LOCALHOST)?))?;
+        let mut large =
+            Self::write(workspace, sizes, Some(S3::start(workspace, Ipv4Addr::LOCALHOST)?))?;
         let mut connection = large.connect(1)?;
         let data = DataDir(large.cluster.data(1));
         large.cluster.wait_until("all closed segments are uploaded", |_| {
@@ -154,7 +155,7 @@ impl<'a> Large<'a> {
         let count = self.stream.check_times(&mut connection, LOOKUPS)?;
         let found = format!("{count}, with {} gets", self.requests("get")? - gets);
         promises.row("times that give the right offset", found, "all".into(), count > 0);
-        self.s3.as_ref().expect("it is tiered").verify(self.cluster.place, promises)
+        self.s3.as_ref().expect("it is tiered").verify(self.cluster.workspace, promises)
     }
 
     /// Connects to a broker, and waits until it serves the partition.

@@ -7,7 +7,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 
 use ringlog_testkit::kafka::Kafka;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, TemporaryFolder, free_ports};
 use script::{Script, TRY_AGAIN};
 
@@ -42,11 +42,11 @@ const DIFFERENCES: [(&str, &str); 2] = [
 ];
 
 /// Runs the part.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
     println!("    Apache Kafka");
-    let theirs = ask_kafka(place)?;
+    let theirs = ask_kafka(workspace)?;
     println!("    Ringlog");
-    let ours = ask_ringlog(place)?;
+    let ours = ask_ringlog(workspace)?;
     for ((question, found), (_, kafka)) in ours.into_iter().zip(theirs) {
         let (promise, is_kept) = match DIFFERENCES.iter().find(|(known, _)| *known == question) {
             Some((_, ours)) => (format!("{ours}, and not Kafka's {kafka}"), found == *ours),
@@ -58,10 +58,10 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     Ok(())
 }
 
-fn ask_kafka(place: &Place) -> Result<Vec<(String, String)>, Failure> {
-    let folder = TemporaryFolder::new(place.work(), "tier-kafka")?;
+fn ask_kafka(workspace: &Workspace) -> Result<Vec<(String, String)>, Failure> {
+    let folder = TemporaryFolder::new(workspace.work(), "tier-kafka")?;
     let folder = folder.path();
-    let plugin = Kafka::fetch_test_plugin(place)?;
+    let plugin = Kafka::fetch_test_plugin(workspace)?;
     let store = folder.join("store");
     let paths = [
         format!("remote.log.storage.manager.class.path={}", plugin.display()),
@@ -69,18 +69,18 @@ fn ask_kafka(place: &Place) -> Result<Vec<(String, String)>, Failure> {
     ];
     let paths = paths.each_ref().map(String::as_str);
     let settings = [&SETTINGS[..], &KAFKA_SETTINGS, &paths].concat();
-    let kafka = Kafka::fetch(place)?.unmeasured();
+    let kafka = Kafka::fetch(workspace)?.unmeasured();
     let server = kafka.start(folder, free_ports(2).port(), "", &settings)?;
-    let mut script = Script::new(place, server.address, folder.join("data"), store.clone())?;
+    let mut script = Script::new(workspace, server.address, folder.join("data"), store.clone())?;
     script.connection.repeats_lookups = true;
     script.run(|| Ok(fs::rename(&store, folder.join("gone"))?))
 }
 
-fn ask_ringlog(place: &Place) -> Result<Vec<(String, String)>, Failure> {
-    let mut s3 = S3::start(place, Ipv4Addr::LOCALHOST)?;
+fn ask_ringlog(workspace: &Workspace) -> Result<Vec<(String, String)>, Failure> {
+    let mut s3 = S3::start(workspace, Ipv4Addr::LOCALHOST)?;
     let options =
         Options { settings: SETTINGS.into(), s3: Some(s3.endpoint), ..Options::default() };
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog]) };
-    let cluster = Cluster::start(place, &topology, options)?;
-    Script::new(place, cluster.address(1), cluster.data(1), s3.files())?.run(|| s3.kill())
+    let cluster = Cluster::start(workspace, &topology, options)?;
+    Script::new(workspace, cluster.address(1), cluster.data(1), s3.files())?.run(|| s3.kill())
 }

@@ -17,7 +17,7 @@ const RATIO_MIN: f64 = 10.0;
 
 /// Measures both. The tiered partition is deleted before the other one is written.
 pub fn run(mut tiered: Large<'_>, promises: &mut Promises) -> Result<(), Failure> {
-    let place = tiered.cluster.place;
+    let workspace = tiered.cluster.workspace;
     let sizes = tiered.sizes;
     let with = add_replica(&tiered, "with tiering", promises)?;
     tiered.connect(1)?.reassign(TOPIC, &[2])?;
@@ -27,7 +27,7 @@ pub fn run(mut tiered: Large<'_>, promises: &mut Promises) -> Result<(), Failure
     promises.row(what, count.to_string(), "all".into(), count > 0);
     drop(tiered);
 
-    let without = add_replica(&Large::write(place, sizes, None)?, "without tiering", promises)?;
+    let without = add_replica(&Large::write(workspace, sizes, None)?, "without tiering", promises)?;
     promises.of_speed(|it| it.at_least("sooner with tiering", without / with, RATIO_MIN, "times"));
     Ok(())
 }

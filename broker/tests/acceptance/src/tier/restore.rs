@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use ringlog_testkit::metrics::Page;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, process};
 
 use crate::cluster::harness::{Cluster, Kind, Options, Quorum, Topology, require, words};
@@ -28,12 +28,12 @@ const BEFORE: u64 = 9000;
 const ALL: u64 = 10_000;
 
 /// Runs the part.
-pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
-    let s3 = S3::start(place, Ipv4Addr::LOCALHOST)?;
+pub fn run(workspace: &Workspace, promises: &mut Promises) -> Result<(), Failure> {
+    let s3 = S3::start(workspace, Ipv4Addr::LOCALHOST)?;
     let settings = vec!["remote.log.manager.task.interval.ms=500"];
     let options = Options { settings, s3: Some(s3.endpoint), ..Options::default() };
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
-    let mut cluster = Cluster::start(place, &topology, options)?;
+    let mut cluster = Cluster::start(workspace, &topology, options)?;
     cluster.create_topic(TOPIC, LAYOUT)?;
     produce(&cluster, 0..BEFORE)?;
     let mut read = consume(&cluster, &format!("-c {COMMITTED}"))?;
@@ -73,7 +73,7 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     promises.exactly("messages that the group has missed", missed as u64, 0);
     promises.exactly("messages that it has read twice", (read.len() - distinct.len()) as u64, 0);
     replicas::finish(cluster, promises)?;
-    s3.verify(place, promises)
+    s3.verify(workspace, promises)
 }
 
 /// Writes these numbers, with themselves as keys.

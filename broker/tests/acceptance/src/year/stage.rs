@@ -10,8 +10,8 @@ use std::process::{ChildStdin, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{self, Child};
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, http};
 use serde_json::json;
 
@@ -63,7 +63,7 @@ pub struct Stage<'a> {
 impl<'a> Stage<'a> {
     /// Starts a cluster with the memory that `episode` needs, and the steady clients.
     pub fn start(
-        place: &'a Place,
+        workspace: &'a Workspace,
         arguments: &'a Arguments,
         kind: Kind,
         episode: &str,
@@ -80,7 +80,7 @@ impl<'a> Stage<'a> {
         };
         let brokers = vec![kind; arguments.nodes];
         let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&brokers) };
-        let cluster = Cluster::start(place, &topology, options)?;
+        let cluster = Cluster::start(workspace, &topology, options)?;
         let mut stage = Self { clients: None, cluster, arguments, kind, memory_mib };
         stage.start_clients()?;
         Ok(stage)
@@ -97,7 +97,7 @@ impl<'a> Stage<'a> {
         self.await_health()?;
         let log = self.cluster.folder().join("clients.log");
         let mut command = process::tethered("");
-        command.args(install::year(self.cluster.place, &self.cluster.kafka)?);
+        command.args(install::year(self.cluster.workspace, &self.cluster.kafka)?);
         command.stderr(File::options().create(true).append(true).open(log)?);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let input = child.stdin.take().expect("it is piped");

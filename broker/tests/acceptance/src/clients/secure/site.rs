@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringlog_client::{Bootstrap, Client};
 use ringlog_loadgen::net::control::check;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, eventually, now_ms};
 use ringlog_wire::api::{alter_user_scram_credentials as users, create_acls as acls};
 use ringlog_wire::message::Message;
@@ -74,8 +74,8 @@ pub struct Site {
 
 impl Site {
     /// Makes the certificates and the tokens for a broker whose first port is `port`.
-    pub fn new(place: &Place, kind: &Kind, port: u16) -> Result<Site, Failure> {
-        let authority = Authority::new(place.work(), &format!("secrets-{port}"))?;
+    pub fn new(workspace: &Workspace, kind: &Kind, port: u16) -> Result<Site, Failure> {
+        let authority = Authority::new(workspace.work(), &format!("secrets-{port}"))?;
         for name in ["node", USER] {
             authority.issue(name, "IP:127.0.0.1")?;
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ringlog_loadgen::is_retriable;
 use ringlog_loadgen::options::Isolation;
-use ringlog_testkit::place::Place;
+use ringlog_testkit::workspace::Workspace;
 use ringlog_testkit::{Failure, now_ms, process, wait_until};
 use ringlog_wire::api::list_offsets::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
@@ -79,12 +79,12 @@ pub struct Script {
 impl Script {
     /// Connects to the broker that has this data directory and this store.
     pub fn new(
-        place: &Place,
+        workspace: &Workspace,
         address: SocketAddr,
         data: PathBuf,
         store: PathBuf,
     ) -> Result<Self, Failure> {
-        let ringlog = place.binaries().join("ringlog");
+        let ringlog = workspace.binaries().join("ringlog");
         let connection = Connection::open(address)?;
         Ok(Self { ringlog, address, connection, data: DataDir(data), store, answers: Vec::new() })
     }

@@ -34,7 +34,7 @@ pub struct Extent {
 
 /// Where one replica is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Home {
+pub struct DirAssignment {
     /// The directory that has the log.
     pub dir: DirIndex,
     /// The shard that owns the log.
@@ -58,7 +58,7 @@ pub struct Future {
     pub end_offset: i64,
 }
 
-impl Home {
+impl DirAssignment {
     /// Whether the checkpoint files of a directory need the replica's offsets. During a move, both
     /// directories do, because either may have the log after a crash.
     pub fn concerns(&self, dir: DirIndex) -> bool {
@@ -66,10 +66,10 @@ impl Home {
     }
 }
 
-/// The homes of all replicas.
+/// The directories of all replicas.
 #[derive(Debug)]
-pub struct Homes {
-    homes: BTreeMap<TopicPartition, Home>,
+pub struct DirAssignments {
+    assignments: BTreeMap<TopicPartition, DirAssignment>,
     /// The number of logs, by directory and by shard.
     counts: Vec<Vec<usize>>,
     /// By directory: its share of the new replicas so far, minus those that it has got.
@@ -77,15 +77,16 @@ pub struct Homes {
     /// The directories that were asked for before their replicas came to this broker, by topic
     /// name and index. The topic need not exist yet.
     preferred: BTreeMap<(String, i32), DirIndex>,
-    /// Counts the changes of [`Home::wanted`], so that a shard need not look for moves otherwise.
+    /// Counts the changes of [`DirAssignment::wanted`], so that a shard need not look for moves
+    /// otherwise.
     pub requests: u64,
 }
 
-impl Homes {
+impl DirAssignments {
     /// An empty table.
-    pub fn new(dirs: usize, shards: usize) -> Homes {
-        Homes {
-            homes: BTreeMap::new(),
+    pub fn new(dirs: usize, shards: usize) -> DirAssignments {
+        DirAssignments {
+            assignments: BTreeMap::new(),
             counts: vec![vec![0; shards]; dirs],
             credits: vec![0.0; dirs],
             preferred: BTreeMap::new(),
@@ -94,13 +95,13 @@ impl Homes {
     }
 
     /// Where a replica is, unless it has no directory.
-    pub fn get(&self, topic_partition: TopicPartition) -> Option<Home> {
-        self.homes.get(&topic_partition).copied()
+    pub fn get(&self, topic_partition: TopicPartition) -> Option<DirAssignment> {
+        self.assignments.get(&topic_partition).copied()
     }
 
     /// All replicas that have a directory.
-    pub fn all(&self) -> impl Iterator<Item = (TopicPartition, Home)> {
-        self.homes.iter().map(|(topic_partition, home)| (*topic_partition, *home))
+    pub fn all(&self) -> impl Iterator<Item = (TopicPartition, DirAssignment)> {
+        self.assignments.iter().map(|(topic_partition, assignment)| (*topic_partition, *assignment))
     }
 
     /// The number of logs in a directory.
@@ -111,8 +112,9 @@ impl Homes {
     /// Records a replica that has no entry.
     pub fn insert(&mut self, topic_partition: TopicPartition, dir: DirIndex, shard: ShardId) {
         self.counts[dir][shard] += 1;
-        let home = Home { dir, shard, wanted: dir, future: None, closed: Extent::default() };
-        let earlier = self.homes.insert(topic_partition, home);
+        let assignment =
+            DirAssignment { dir, shard, wanted: dir, future: None, closed: Extent::default() };
+        let earlier = self.assignments.insert(topic_partition, assignment);
         assert!(earlier.is_none(), "a replica has one home");
     }
 
@@ -159,10 +161,10 @@ impl Homes {
     }
 
     /// Forgets a replica that has left this broker, and returns where it was.
-    pub fn remove(&mut self, topic_partition: TopicPartition) -> Option<Home> {
-        let home = self.homes.remove(&topic_partition)?;
-        self.counts[home.dir][home.shard] -= 1;
-        Some(home)
+    pub fn remove(&mut self, topic_partition: TopicPartition) -> Option<DirAssignment> {
+        let assignment = self.assignments.remove(&topic_partition)?;
+        self.counts[assignment.dir][assignment.shard] -= 1;
+        Some(assignment)
     }
 
     /// Asks for a replica that is not here yet to be created in `dir`.
@@ -175,29 +177,29 @@ impl Homes {
 
     /// Asks for a replica to be in `dir`. Naming its present directory cancels a move.
     pub fn request(&mut self, topic_partition: TopicPartition, dir: DirIndex) {
-        if let Some(home) = self.homes.get_mut(&topic_partition) {
-            home.wanted = dir;
+        if let Some(assignment) = self.assignments.get_mut(&topic_partition) {
+            assignment.wanted = dir;
             self.requests += 1;
         }
     }
 
     /// Records what a log has that is being closed.
     pub fn set_closed(&mut self, topic_partition: TopicPartition, extent: Extent) {
-        if let Some(home) = self.homes.get_mut(&topic_partition) {
-            home.closed = extent;
+        if let Some(assignment) = self.assignments.get_mut(&topic_partition) {
+            assignment.closed = extent;
         }
     }
 
     /// Records the state of a replica's copy.
     pub fn set_future(&mut self, topic_partition: TopicPartition, future: Option<Future>) {
-        if let Some(home) = self.homes.get_mut(&topic_partition) {
-            home.future = future;
+        if let Some(assignment) = self.assignments.get_mut(&topic_partition) {
+            assignment.future = future;
         }
     }
 
     /// A replica's copy in `dir` has become its log.
     pub fn moved(&mut self, topic_partition: TopicPartition, dir: DirIndex) {
-        if let Some(Home { shard, wanted, closed, .. }) = self.remove(topic_partition) {
+        if let Some(DirAssignment { shard, wanted, closed, .. }) = self.remove(topic_partition) {
             self.insert(topic_partition, dir, shard);
             self.set_closed(topic_partition, closed);
             self.request(topic_partition, wanted);
@@ -221,44 +223,49 @@ mod tests {
 
     #[test]
     fn new_replicas_are_spread_by_room_whatever_the_directories_have() {
-        let mut homes = Homes::new(3, 1);
+        let mut assignments = DirAssignments::new(3, 1);
         for index in 100..200 {
-            homes.insert(partition(index), DirIndex(1), ShardId::FIRST);
+            assignments.insert(partition(index), DirIndex(1), ShardId::FIRST);
         }
         let candidates = [(0, 100), (1, 400), (2, 0)]
             .map(|(dir, room_bytes)| Candidate { dir: DirIndex(dir), room_bytes });
         for index in 0..20 {
-            homes.choose(partition(index), "t", ShardId::FIRST, &candidates);
+            assignments.choose(partition(index), "t", ShardId::FIRST, &candidates);
         }
-        assert_eq!(homes.counts, [[4], [116], [0]]);
+        assert_eq!(assignments.counts, [[4], [116], [0]]);
     }
 
     #[test]
     fn every_shard_uses_every_directory() {
-        let mut homes = Homes::new(2, 2);
+        let mut assignments = DirAssignments::new(2, 2);
         for index in 0..40 {
-            homes.choose(partition(index), "t", ShardId(index as u16 % 2), &[0, 1].map(equal));
+            assignments.choose(
+                partition(index),
+                "t",
+                ShardId(index as u16 % 2),
+                &[0, 1].map(equal),
+            );
         }
-        assert_eq!(homes.counts, [[10, 10], [10, 10]]);
+        assert_eq!(assignments.counts, [[10, 10], [10, 10]]);
     }
 
     #[test]
     fn a_directory_that_was_asked_for_is_chosen_only_if_it_is_a_candidate() {
-        let mut homes = Homes::new(3, 1);
+        let mut assignments = DirAssignments::new(3, 1);
         for index in 0..3 {
-            homes.prefer("t", index, DirIndex(2));
+            assignments.prefer("t", index, DirIndex(2));
         }
         assert_eq!(
-            homes.choose(partition(0), "t", ShardId::FIRST, &[0, 1, 2].map(equal)),
+            assignments.choose(partition(0), "t", ShardId::FIRST, &[0, 1, 2].map(equal)),
             Some(DirIndex(2))
         );
-        assert_eq!(homes.choose(partition(1), "t", ShardId::FIRST, &[]), None);
+        assert_eq!(assignments.choose(partition(1), "t", ShardId::FIRST, &[]), None);
         assert_eq!(
-            homes.choose(partition(1), "t", ShardId::FIRST, &[0, 1, 2].map(equal)),
+            assignments.choose(partition(1), "t", ShardId::FIRST, &[0, 1, 2].map(equal)),
             Some(DirIndex(2))
         );
         assert_eq!(
-            homes.choose(partition(2), "t", ShardId::FIRST, &[1].map(equal)),
+            assignments.choose(partition(2), "t", ShardId::FIRST, &[1].map(equal)),
             Some(DirIndex(1))
         );
     }

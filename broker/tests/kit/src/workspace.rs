@@ -6,14 +6,14 @@ use std::process::Command;
 use crate::{Failure, process};
 
 /// The repository this program was built from, and the folder it was built into.
-pub struct Place {
+pub struct Workspace {
     root: PathBuf,
     binaries: PathBuf,
     is_built: bool,
     work: PathBuf,
 }
 
-impl Place {
+impl Workspace {
     /// Finds the folders. `work` holds the data directories and defaults to `target/perf`. `built`
     /// is a folder of prebuilt programs. Without it, the programs are built from source, with the
     /// release profile.
@@ -56,7 +56,7 @@ impl Place {
         &self.work
     }
 
-    /// Builds programs of this workspace into [`Place::binaries`], unless they are prebuilt.
+    /// Builds programs of this workspace into [`Workspace::binaries`], unless they are prebuilt.
     pub fn build(&self, programs: &[&str]) -> Result<(), Failure> {
         if self.is_built {
             return Ok(());
