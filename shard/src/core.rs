@@ -128,7 +128,7 @@ pub struct Core<M> {
 }
 
 /// The parts a [`Core`] is made of.
-pub(crate) struct Parts<M> {
+pub(crate) struct CoreComponents<M> {
     pub(crate) ring: Ring,
     pub(crate) bus: Bus<M>,
     pub(crate) mailbox: Arc<Mailbox<M>>,
@@ -139,7 +139,7 @@ pub(crate) struct Parts<M> {
 }
 
 impl<M: Send + 'static> Core<M> {
-    pub(crate) fn new(parts: Parts<M>) -> Core<M> {
+    pub(crate) fn new(parts: CoreComponents<M>) -> Core<M> {
         Core {
             ring: parts.ring,
             conns: Conns::default(),

@@ -15,7 +15,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::buf::Pool;
 use crate::bus::{self, Bus};
 use crate::config::{Backend, Host, SHARDS_MAX, ShardConfig, ZeroCopy};
-use crate::core::{Core, Limits, Listening, Parts};
+use crate::core::{Core, CoreComponents, Limits, Listening};
 use crate::epoll::{self, FileThreads};
 use crate::helper::{Helper, Helpers, Threads};
 use crate::mailbox::Mailbox;
@@ -421,5 +421,5 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Core<M>, StartErro
     bus.publish_ring(doorbell.map_err(failed)?);
     pool.touch_ahead(run_in_background).map_err(failed)?;
     let limits = Limits::of(&config);
-    Ok(Core::new(Parts { ring, bus, mailbox, helpers, pool, listening, limits }))
+    Ok(Core::new(CoreComponents { ring, bus, mailbox, helpers, pool, listening, limits }))
 }

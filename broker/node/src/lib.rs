@@ -7,7 +7,7 @@
 //! |--|--|
 //! | `service` | the callbacks of the shard's loop, the list of periodic work, and the shutdown |
 //! | `clients` | connections, frames, backpressure and quotas |
-//! | `parts` | the routing of requests, messages and events to the components below |
+//! | `components` | the routing of requests, messages and events to the components below |
 //! | `shares` | share sessions, share fetches, and the share partitions of this shard's logs |
 //! | `requests` | produces, fetches and the other requests that take more than one turn |
 //! | `peers` | connections to other brokers: transaction markers, and one follower for each |
@@ -21,12 +21,13 @@
 //! | `files` | open handles, reads in progress and cached reads |
 //! | `memory` | the account of the shard's memory |
 //!
-//! A component that has something to tell a higher layer emits an event, and `parts` delivers it.
+//! A component that has something to tell a higher layer emits an event, and `components` delivers
+//! it.
 //!
-//! A produce request goes from `clients/frames.rs` through `Parts::request` to
+//! A produce request goes from `clients/frames.rs` through `Components::request` to
 //! `requests/produce.rs`, which checks and appends each batch on the shard that owns its log. At
-//! the end of the turn, `Parts::commit` (see the table in `service/periodic.rs`) passes the batch
-//! to `disk/journal`, and `disk/writer.rs` writes the segment later. A log that bypasses the
+//! the end of the turn, `Components::commit` (see the table in `service/periodic.rs`) passes the
+//! batch to `disk/journal`, and `disk/writer.rs` writes the segment later. A log that bypasses the
 //! journal writes its segment at once. With acks = all, the acknowledgement also waits for the
 //! in-sync replicas.
 //!
@@ -35,6 +36,7 @@
 #![forbid(unsafe_code)]
 
 mod clients;
+mod components;
 mod context;
 mod coordinators;
 mod disk;
@@ -42,7 +44,6 @@ mod files;
 mod logs;
 mod memory;
 mod message;
-mod parts;
 mod peers;
 mod replication;
 mod requests;

@@ -16,7 +16,7 @@ use super::ring::{Completion, FileOp};
 use super::{Machine, Micros, NOW, Ring, Socket, World, after, current, with};
 use crate::buf::Pool;
 use crate::bus;
-use crate::core::{Core, Limits, Listening, Parts};
+use crate::core::{Core, CoreComponents, Limits, Listening};
 use crate::mailbox::Mailbox;
 use crate::turn::{Shard, Turn};
 use crate::{Backend, Handle, Service, ShardConfig, ShardId, helper, seam};
@@ -90,7 +90,7 @@ pub(crate) fn start_shards<S: Service>(
         let groups = (0..helper::Helpers::group_count(config.disks)).map(group).collect();
         let helpers = helper::Helpers { groups, handshakes: helper(0, true) };
         let limits = Limits::of(config);
-        let parts = Parts { ring, bus, mailbox, helpers, pool, listening, limits };
+        let parts = CoreComponents { ring, bus, mailbox, helpers, pool, listening, limits };
         let mut shard = Shard::new(make(id), Core::new(parts));
         shard.start();
         with(|world| {

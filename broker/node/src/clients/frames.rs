@@ -21,9 +21,9 @@ use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 
 use crate::clients::output::OUTPUT_SMALL;
 use crate::clients::{Clients, input, output, pacing, waiting};
+use crate::components::Components;
 use crate::context::Context;
 use crate::context::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
-use crate::parts::Parts;
 use crate::replication::links::windows_bytes_max;
 use crate::requests::produce::Landed;
 
@@ -41,7 +41,7 @@ impl Clients {
     pub fn on_bytes(
         &mut self,
         cx: &mut Context<'_>,
-        parts: &mut Parts,
+        components: &mut Components,
         conn: ConnId,
         bytes: &[u8],
     ) {
@@ -63,14 +63,14 @@ impl Clients {
                 Ok((_, false)) => return,
                 Ok((moved, true)) => rest = &rest[moved..],
             }
-            if !self.handle_input(cx, parts, conn) {
+            if !self.handle_input(cx, components, conn) {
                 if let Some(session) = self.sessions.get_mut(&conn) {
                     session.keep(rest);
                 }
                 return;
             }
         }
-        let used = self.handle_frames(cx, parts, conn, rest);
+        let used = self.handle_frames(cx, components, conn, rest);
         let rest = &rest[used..];
         if rest.is_empty() {
             return;
@@ -87,10 +87,15 @@ impl Clients {
 
     /// Handles the frames that are whole in the held input. Says whether the connection may go on
     /// reading.
-    fn handle_input(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) -> bool {
+    fn handle_input(
+        &mut self,
+        cx: &mut Context<'_>,
+        components: &mut Components,
+        conn: ConnId,
+    ) -> bool {
         let Some(session) = self.sessions.get_mut(&conn) else { return false };
         let (input, from) = session.take_input();
-        let used = self.handle_frames(cx, parts, conn, &input[from..]);
+        let used = self.handle_frames(cx, components, conn, &input[from..]);
         match self.sessions.get_mut(&conn) {
             Some(session) => {
                 session.restore(input, from + used);
@@ -104,7 +109,7 @@ impl Clients {
     fn handle_frames(
         &mut self,
         cx: &mut Context<'_>,
-        parts: &mut Parts,
+        components: &mut Components,
         conn: ConnId,
         bytes: &[u8],
     ) -> usize {
@@ -119,7 +124,7 @@ impl Clients {
                     return bytes.len();
                 }
             };
-            match self.guard_frame(cx, parts, conn, &rest[SIZE_BYTES..size]) {
+            match self.guard_frame(cx, components, conn, &rest[SIZE_BYTES..size]) {
                 Frame::Handled => {
                     used += size;
                     self.input_handled(conn);
@@ -137,7 +142,7 @@ impl Clients {
     pub(super) fn handle_frame(
         &mut self,
         cx: &mut Context<'_>,
-        parts: &mut Parts,
+        components: &mut Components,
         conn: ConnId,
         frame: &[u8],
     ) -> Frame {
@@ -149,7 +154,7 @@ impl Clients {
             return Frame::Closed;
         }
         let row = table::find(ListenerKind::Broker, prefix.key);
-        if let Err(why) = self.try_admit(cx, parts, conn, row, frame) {
+        if let Err(why) = self.try_admit(cx, components, conn, row, frame) {
             return Frame::Held(why);
         }
         let Some(row @ &Row { api, .. }) = row else {
@@ -189,7 +194,7 @@ impl Clients {
         if row.has_large_reply || row.long_list(&request).is_some() {
             session.hold_behind(sequence);
         }
-        self.begin_request(cx, parts, row, &request, frame.len())
+        self.begin_request(cx, components, row, &request, frame.len())
     }
 
     /// Runs a request, unless it costs more than its API allows.
@@ -197,7 +202,7 @@ impl Clients {
     fn begin_request(
         &mut self,
         cx: &mut Context<'_>,
-        parts: &mut Parts,
+        components: &mut Components,
         row: &Row,
         request: &Request<'_>,
         frame_bytes: usize,
@@ -223,7 +228,7 @@ impl Clients {
             }
             grant => grant,
         };
-        let decompressed = parts.request(cx, row, request, landed, grant);
+        let decompressed = components.request(cx, row, request, landed, grant);
         if let Some(measured) = measured {
             let is_throttled = self.throttles.end(cx, request, measured);
             if is_throttled {
@@ -266,7 +271,7 @@ impl Clients {
     pub(super) fn try_admit(
         &mut self,
         cx: &mut Context<'_>,
-        parts: &mut Parts,
+        components: &mut Components,
         conn: ConnId,
         row: Option<&Row>,
         frame: &[u8],
@@ -291,7 +296,7 @@ impl Clients {
             return Err(Stall::Turn);
         }
         let Some(row) = row else { return Ok(()) };
-        if let Some(need) = self.lines.unmet_need(cx, parts, conn, session, row, frame) {
+        if let Some(need) = self.lines.unmet_need(cx, components, conn, session, row, frame) {
             return Err(Stall::Need(need));
         }
         if pacing::applies(row, bytes) && !self.pacing.admit(conn, session.peer.ip(), bytes) {
@@ -322,7 +327,7 @@ impl Clients {
     }
 
     /// Lets `conn` go on, if what it waited for is there.
-    pub fn unstall(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) {
+    pub fn unstall(&mut self, cx: &mut Context<'_>, components: &mut Components, conn: ConnId) {
         if cx.metadata.stopping {
             return;
         }
@@ -331,7 +336,7 @@ impl Clients {
             return;
         }
         let before = self.input_of(conn);
-        if self.handle_input(cx, parts, conn) {
+        if self.handle_input(cx, components, conn) {
             cx.core.resume(conn);
         }
         self.input_changed(cx, conn, before);
@@ -339,7 +344,7 @@ impl Clients {
 
     /// Gives further shares, round-robin, to the connections that have used up their share. Then
     /// ends the turn.
-    pub fn rotate(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+    pub fn rotate(&mut self, cx: &mut Context<'_>, components: &mut Components) {
         self.rotation.begin();
         while !cx.metadata.stopping
             && let Some(conn) = self.rotation.next_turn()
@@ -347,33 +352,33 @@ impl Clients {
             if let Some(session) = self.sessions.get_mut(&conn) {
                 session.share.renew();
             }
-            self.unstall(cx, parts, conn);
+            self.unstall(cx, components, conn);
             let usage = self.sessions.get_mut(&conn).map(|session| session.share.renew());
             let (frames, bytes) = usage.unwrap_or_default();
             self.rotation.spend(frames, bytes);
         }
         while let Some(conn) = self.pacing.resume() {
-            self.unstall(cx, parts, conn);
+            self.unstall(cx, components, conn);
         }
         self.turn += 1;
     }
 
     /// Gives each waiting connection a turn, as long as what it needs is there.
-    pub fn resume_lines(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+    pub fn resume_lines(&mut self, cx: &mut Context<'_>, components: &mut Components) {
         if self.lines.by_need.is_empty() || cx.metadata.stopping {
             return;
         }
         for need in Vec::from_iter(self.lines.by_need.keys().copied()) {
             for _ in 0..self.lines.by_need[&need].len() {
-                if !waiting::is_available(cx, parts, need) {
+                if !waiting::is_available(cx, components, need) {
                     break;
                 }
                 let line = self.lines.by_need.get_mut(&need).expect("the need is listed");
                 let conn = line.pop(cx.core.now()).expect("the line is not empty");
                 self.lines.resumed = Some(conn);
-                self.unstall(cx, parts, conn);
+                self.unstall(cx, components, conn);
                 // Otherwise the whole line would pass before the topic is congested again.
-                parts.produces.publish_congestion(cx);
+                components.produces.publish_congestion(cx);
             }
         }
         self.lines.resumed = None;

@@ -6,9 +6,9 @@ use ringlog_net::session::{Session, Stall};
 use ringlog_shard::ConnId;
 
 use crate::clients::Clients;
+use crate::components::Components;
 use crate::context::Context;
 use crate::memory::account::Use;
-use crate::parts::Parts;
 
 /// The bytes of input that a shard's connections may hold before some are paused. The rest of the
 /// memory for requests is for completing them, and for an oversized one.
@@ -67,7 +67,7 @@ impl Clients {
     }
 
     /// Resumes connections that were paused by the input budget.
-    pub fn resume_inputs(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+    pub fn resume_inputs(&mut self, cx: &mut Context<'_>, components: &mut Components) {
         let budget = budget(cx);
         while !cx.metadata.stopping
             && let Some(conn) = self.input.admit_next(
@@ -77,7 +77,7 @@ impl Clients {
                 budget,
             )
         {
-            self.unstall(cx, parts, conn);
+            self.unstall(cx, components, conn);
         }
     }
 

@@ -22,8 +22,8 @@ use ringlog_wire::frame::{self, frame_size};
 use ringlog_wire::header::{self, RequestHeader};
 
 use crate::clients::Clients;
+use crate::components::Components;
 use crate::context::{Context, MEMORY_RESERVE};
-use crate::parts::Parts;
 use crate::requests::produce::Landed;
 
 /// A request with fewer missing bytes is received normally.
@@ -149,7 +149,7 @@ impl Clients {
     pub fn on_landed(
         &mut self,
         cx: &mut Context<'_>,
-        parts: &mut Parts,
+        components: &mut Components,
         conn: ConnId,
         mut landing: Landing,
     ) {
@@ -162,7 +162,7 @@ impl Clients {
         let after = landing[part.bytes..].to_vec();
         landing.truncate(part.bytes);
         part.landing = Some(landing);
-        self.on_bytes(cx, parts, conn, &after);
+        self.on_bytes(cx, components, conn, &after);
     }
 
     /// The part of the request that is being handled that was received into pool memory, with its

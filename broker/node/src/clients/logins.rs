@@ -21,8 +21,8 @@ use rustc_hash::FxHashMap;
 
 use super::frames::Frame;
 use crate::clients::Clients;
+use crate::components::Components;
 use crate::context::Context;
-use crate::parts::Parts;
 
 /// The last reply of a connection whose login has failed.
 struct Delayed {
@@ -94,19 +94,19 @@ impl Clients {
     pub(super) fn guard_frame(
         &mut self,
         cx: &mut Context<'_>,
-        parts: &mut Parts,
+        components: &mut Components,
         conn: ConnId,
         frame: &[u8],
     ) -> Frame {
         let login = self.logins.by_connection.get(&conn).map(|(login, _)| login);
         if login.is_some_and(|login| !login.admits(cx.core.steady_ms(), frame)) {
-            return match self.try_admit(cx, parts, conn, None, frame) {
+            return match self.try_admit(cx, components, conn, None, frame) {
                 Err(why) => Frame::Held(why),
                 Ok(()) => self.advance_login(cx, conn, frame),
             };
         }
         let is_unauthenticated = login.is_some_and(|login| !login.is_complete());
-        let result = self.handle_frame(cx, parts, conn, frame);
+        let result = self.handle_frame(cx, components, conn, frame);
         if is_unauthenticated
             && matches!(result, Frame::Handled)
             && let Some((login, _)) = self.logins.by_connection.get_mut(&conn)

@@ -38,8 +38,8 @@ use self::output::Output;
 use self::pacing::Pacing;
 use self::throttles::Throttles;
 use self::waiting::Lines;
+use crate::components::Components;
 use crate::context::Context;
-use crate::parts::Parts;
 
 /// The connections of one shard.
 #[derive(Default)]
@@ -145,18 +145,18 @@ impl Clients {
     }
 
     /// Begins to read requests, because the broker is unfenced.
-    pub fn begin_serving(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+    pub fn begin_serving(&mut self, cx: &mut Context<'_>, components: &mut Components) {
         self.is_ready = true;
         for conn in self.connections().collect::<Vec<_>>() {
-            self.unstall(cx, parts, conn);
+            self.unstall(cx, components, conn);
         }
     }
 
     /// Lets the connections go on whose throttle time is over.
-    pub fn end_throttles(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+    pub fn end_throttles(&mut self, cx: &mut Context<'_>, components: &mut Components) {
         while let Some(conn) = self.throttles.pop_ended(cx.core.now()) {
             match self.sessions.get(&conn).and_then(|session| session.stalled) {
-                Some(Stall::Throttle) => self.unstall(cx, parts, conn),
+                Some(Stall::Throttle) => self.unstall(cx, components, conn),
                 Some(Stall::Admission) => self.open(cx, conn),
                 _ => {}
             }
@@ -182,12 +182,12 @@ impl Clients {
     pub fn received(
         &mut self,
         cx: &mut Context<'_>,
-        parts: &mut Parts,
+        components: &mut Components,
         conn: ConnId,
         bytes: &[u8],
     ) {
         let before = self.input_of(conn);
-        self.on_bytes(cx, parts, conn, bytes);
+        self.on_bytes(cx, components, conn, bytes);
         self.input_changed(cx, conn, before);
     }
 
@@ -195,12 +195,12 @@ impl Clients {
     pub fn landed(
         &mut self,
         cx: &mut Context<'_>,
-        parts: &mut Parts,
+        components: &mut Components,
         conn: ConnId,
         landing: Landing,
     ) {
         let before = self.input_of(conn);
-        self.on_landed(cx, parts, conn, landing);
+        self.on_landed(cx, components, conn, landing);
         self.input_changed(cx, conn, before);
     }
 
@@ -256,9 +256,9 @@ impl Clients {
     }
 
     /// Once a tick: reports the requests that fail or are late.
-    pub fn observe(&mut self, cx: &mut Context<'_>, parts: &Parts) {
+    pub fn observe(&mut self, cx: &mut Context<'_>, components: &Components) {
         let unanswered = self.sessions.values().flat_map(Session::unanswered);
-        self.observer.tick(cx, unanswered, parts.fetches.oldest_deadline());
+        self.observer.tick(cx, unanswered, components.fetches.oldest_deadline());
     }
 
     /// All connections.

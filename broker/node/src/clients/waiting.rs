@@ -13,9 +13,9 @@ use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
 use ringlog_wire::api::{add_partitions_to_txn, join_group, metadata, write_txn_markers};
 
+use crate::components::Components;
 use crate::context::Context;
 use crate::memory::account::Use;
-use crate::parts::Parts;
 use crate::requests::long_requests;
 use crate::requests::produce::congested_topic;
 
@@ -44,9 +44,9 @@ fn completes_calls(row: &Row) -> bool {
 }
 
 /// Whether the next request with this `need` can begin.
-pub fn is_available(cx: &mut Context<'_>, parts: &Parts, need: Need) -> bool {
+pub fn is_available(cx: &mut Context<'_>, components: &Components, need: Need) -> bool {
     match need {
-        Need::Records => parts.produces.admits(cx, CHUNK_BYTES_MAX),
+        Need::Records => components.produces.admits(cx, CHUNK_BYTES_MAX),
         Need::Call => cx.account.has_room(Use::Calls, 0),
         Need::LongCall => long_requests::has_room(cx),
         Need::Topic(topic) => cx.shared.pressure.congestion.first_of([topic]).is_none(),
@@ -58,7 +58,7 @@ impl Lines {
     pub(super) fn unmet_need(
         &self,
         cx: &mut Context<'_>,
-        parts: &Parts,
+        components: &Components,
         conn: ConnId,
         session: &Session<Slice>,
         row: &Row,
@@ -83,7 +83,7 @@ impl Lines {
             Need::Call
         };
         let has_others_ahead = self.by_need.contains_key(&need) && self.resumed != Some(conn);
-        (has_others_ahead || !is_available(cx, parts, need)).then_some(need)
+        (has_others_ahead || !is_available(cx, components, need)).then_some(need)
     }
 
     /// What the connections wait for.

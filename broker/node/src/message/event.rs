@@ -1,4 +1,4 @@
-//! Events, which let one component of a shard notify another without depending on it. `parts`
+//! Events, which let one component of a shard notify another without depending on it. `components`
 //! delivers all events before the shard takes its next request, message or completion.
 
 use std::sync::Arc;

@@ -12,9 +12,9 @@ use ringlog_metrics::status::Findings;
 use ringlog_metrics::{Detail, Query, Snapshot};
 
 use crate::clients::Clients;
+use crate::components::Components;
 use crate::context::Context;
 use crate::message::ShardMessage;
-use crate::parts::Parts;
 use crate::service::snapshot::snapshot;
 
 /// A survey of all shards that is in progress.
@@ -25,14 +25,14 @@ struct Survey {
 }
 
 impl Survey {
-    fn begin(cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) -> Survey {
+    fn begin(cx: &mut Context<'_>, clients: &Clients, components: &mut Components) -> Survey {
         let (to, answers) = channel();
         let own = cx.metadata.shard;
         for shard in ShardId::all(cx.shared.config.shards).filter(|shard| *shard != own) {
             let query = Query::Snapshot { detail: Detail::Health, to: to.clone() };
             cx.outbox.post_to_other(cx.core, shard, ShardMessage::Query(query));
         }
-        let snapshots = vec![snapshot(cx, clients, parts, Detail::Health)];
+        let snapshots = vec![snapshot(cx, clients, components, Detail::Health)];
         Survey { answers, snapshots, deadline: cx.core.now() + SNAPSHOT_TIMEOUT }
     }
 }
@@ -47,7 +47,12 @@ pub struct Diagnosis {
 
 impl Diagnosis {
     /// Answers the waiting requests if it can. Nothing signals that a snapshot has arrived.
-    pub fn poll(&mut self, cx: &mut Context<'_>, clients: &mut Clients, parts: &mut Parts) {
+    pub fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        clients: &mut Clients,
+        components: &mut Components,
+    ) {
         if cx.outbox.undiagnosed.is_empty() {
             return;
         }
@@ -55,7 +60,7 @@ impl Diagnosis {
         if self.fresh_until.is_none_or(|until| now >= until) {
             let shards = cx.shared.config.shards;
             let mut survey =
-                self.survey.take().unwrap_or_else(|| Survey::begin(cx, clients, parts));
+                self.survey.take().unwrap_or_else(|| Survey::begin(cx, clients, components));
             survey.snapshots.extend(survey.answers.try_iter());
             if survey.snapshots.len() < shards && now < survey.deadline {
                 self.survey = Some(survey);

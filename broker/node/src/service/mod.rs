@@ -21,9 +21,11 @@ use ringlog_shard::fs::File;
 use ringlog_shard::{CloseReason, ConnId, Handle, Service, ShardConfig, ShardId, StartError};
 use ringlog_storage::journal;
 
-use self::periodic::{Components, POLL_INTERVAL, When};
+use self::periodic::{POLL_INTERVAL, ShardState, When};
 use self::shutdown::Shutdown;
 use crate::clients::Clients;
+use crate::components::publish::Publisher;
+use crate::components::{Components, DiskComponents};
 use crate::context::shared::Shared;
 use crate::context::{Common, Context, TICK, caches};
 use crate::coordinators::Coordinators;
@@ -31,8 +33,6 @@ use crate::disk::pool_size::PoolSize;
 use crate::logs::lifecycle::{Lifecycle, OpenedLog};
 use crate::memory::account::Account;
 use crate::message::{ShardCore, ShardMessage};
-use crate::parts::publish::Publisher;
-use crate::parts::{DiskParts, Parts};
 use crate::replication::upkeep;
 use crate::service::diagnosis::Diagnosis;
 
@@ -67,7 +67,7 @@ pub fn run_shards(
 /// One shard of the broker.
 struct NodeShard {
     common: Common,
-    components: Components,
+    state: ShardState,
     startup: Startup,
     next_tick: Option<Instant>,
     /// Whether the last turn has left nothing undone, and nothing has happened since. At a light
@@ -80,30 +80,30 @@ impl NodeShard {
     fn new(shared: Arc<Shared>, shard: ShardId, image: Arc<Image>, startup: Startup) -> NodeShard {
         let coordinators = Coordinators::new(image.applied.offset);
         let dirs = shared.dirs.open.len();
-        let disk = DiskParts::new(dirs);
+        let disk = DiskComponents::new(dirs);
         let lifecycle = Lifecycle::new(dirs);
         let account = Account::new(shared.config.memory_per_shard as usize);
-        let components = Components {
+        let state = ShardState {
             clients: Clients::default(),
-            parts: Parts { coordinators, disk, lifecycle, ..Parts::default() },
+            components: Components { coordinators, disk, lifecycle, ..Components::default() },
             pool_size: PoolSize::new(&account),
             diagnosis: Diagnosis::default(),
             shutdown: Shutdown::default(),
         };
         let common = Common::new(shared, account, shard, image);
-        NodeShard { common, components, startup, next_tick: None, is_at_rest: false }
+        NodeShard { common, state, startup, next_tick: None, is_at_rest: false }
     }
 
     /// Runs `step`, then delivers the events and replies that it has caused.
     fn run(
         &mut self,
         core: &mut ShardCore,
-        step: impl FnOnce(&mut Context<'_>, &mut Clients, &mut Parts),
+        step: impl FnOnce(&mut Context<'_>, &mut Clients, &mut Components),
     ) {
         self.is_at_rest = false;
         let cx = &mut self.common.context(core);
-        step(cx, &mut self.components.clients, &mut self.components.parts);
-        self.components.deliver(cx);
+        step(cx, &mut self.state.clients, &mut self.state.components);
+        self.state.deliver(cx);
     }
 }
 
@@ -112,25 +112,25 @@ impl Service for NodeShard {
 
     fn start(&mut self, core: &mut ShardCore) {
         let Startup { logs, journals, ends } = std::mem::take(&mut self.startup);
-        self.run(core, |cx, clients, parts| {
+        self.run(core, |cx, clients, components| {
             clients.throttles.follow_metadata(cx);
             caches::claim_granted_memory(cx);
             cx.reserve_descriptors(logs.len());
-            parts.producers.round_ms = cx.core.steady_ms();
-            parts.retention.start(cx);
-            parts.tier.upkeep.poll(cx);
+            components.producers.round_ms = cx.core.steady_ms();
+            components.retention.start(cx);
+            components.tier.upkeep.poll(cx);
             for (dir, name, file) in journals {
-                parts.disk.journals.open(cx, dir, name, file);
+                components.disk.journals.open(cx, dir, name, file);
             }
             Publisher::start(cx);
             for log in logs {
-                parts.lifecycle.adopt(cx, log);
+                components.lifecycle.adopt(cx, log);
             }
             if cx.metadata.shard == ShardId::FIRST {
-                parts.checkpoints.begin(cx, ends);
+                components.checkpoints.begin(cx, ends);
             }
-            parts.deliver_events(cx);
-            parts.coordinators.continue_loads(cx);
+            components.deliver_events(cx);
+            components.coordinators.continue_loads(cx);
         });
     }
 
@@ -143,7 +143,7 @@ impl Service for NodeShard {
     ) -> bool {
         let listener = ListenerId(u8::try_from(listener).expect("listeners are few"));
         self.is_at_rest = false;
-        self.components.clients.accepted(&mut self.common.context(core), conn, listener, peer)
+        self.state.clients.accepted(&mut self.common.context(core), conn, listener, peer)
     }
 
     fn secured(&mut self, core: &mut ShardCore, conn: ConnId, subject: Option<&str>) {
@@ -151,47 +151,47 @@ impl Service for NodeShard {
     }
 
     fn received(&mut self, core: &mut ShardCore, conn: ConnId, bytes: &[u8]) {
-        self.run(core, |cx, clients, parts| {
-            if parts.peers.owns(conn) {
-                parts.peers.received(cx, conn, bytes);
-            } else if parts.replication.repairs.owns(conn) {
-                parts.replication.repairs.received(cx, bytes);
+        self.run(core, |cx, clients, components| {
+            if components.peers.owns(conn) {
+                components.peers.received(cx, conn, bytes);
+            } else if components.replication.repairs.owns(conn) {
+                components.replication.repairs.received(cx, bytes);
             } else {
-                clients.received(cx, parts, conn, bytes);
+                clients.received(cx, components, conn, bytes);
             }
         });
     }
 
     fn landed(&mut self, core: &mut ShardCore, conn: ConnId, landing: Landing) {
-        self.run(core, |cx, clients, parts| {
-            if parts.peers.owns(conn) {
-                parts.peers.landed(cx, conn, landing)
+        self.run(core, |cx, clients, components| {
+            if components.peers.owns(conn) {
+                components.peers.landed(cx, conn, landing)
             } else {
-                clients.landed(cx, parts, conn, landing)
+                clients.landed(cx, components, conn, landing)
             }
         });
     }
 
     fn drained(&mut self, core: &mut ShardCore, conn: ConnId) {
-        if self.components.clients.drained(&mut self.common.context(core), conn) {
-            self.run(core, |cx, clients, parts| clients.unstall(cx, parts, conn));
+        if self.state.clients.drained(&mut self.common.context(core), conn) {
+            self.run(core, |cx, clients, components| clients.unstall(cx, components, conn));
         }
     }
 
     fn closed(&mut self, core: &mut ShardCore, conn: ConnId, why: CloseReason) {
-        self.run(core, |cx, clients, parts| {
-            if parts.peers.owns(conn) {
-                return parts.peers.closed(cx, conn, why);
+        self.run(core, |cx, clients, components| {
+            if components.peers.owns(conn) {
+                return components.peers.closed(cx, conn, why);
             }
-            if parts.replication.repairs.owns(conn) {
-                return parts.replication.repairs.closed(cx.core.now(), why);
+            if components.replication.repairs.owns(conn) {
+                return components.replication.repairs.closed(cx.core.now(), why);
             }
             clients.closed(cx, conn, why);
-            parts.replication.links.disconnected(cx, conn);
-            parts.fetches.disconnected(cx, conn);
-            parts.shares.requests.disconnected(cx, conn);
-            parts.offsets.disconnected(conn);
-            parts.long_requests.forget(conn);
+            components.replication.links.disconnected(cx, conn);
+            components.fetches.disconnected(cx, conn);
+            components.shares.requests.disconnected(cx, conn);
+            components.offsets.disconnected(conn);
+            components.long_requests.forget(conn);
         });
     }
 
@@ -202,26 +202,26 @@ impl Service for NodeShard {
         result: io::Result<u32>,
         buffer: Option<ReadBuf>,
     ) {
-        self.run(core, |cx, _, parts| parts.disk_done(cx, token, result, buffer));
+        self.run(core, |cx, _, components| components.disk_done(cx, token, result, buffer));
     }
 
     fn message(&mut self, core: &mut ShardCore, from: ShardId, message: ShardMessage) {
-        self.run(core, |cx, clients, parts| match message {
-            ShardMessage::Part(message) => parts.message(cx, from, message),
-            ShardMessage::Completed(completion) => parts.completed(cx, *completion),
-            ShardMessage::Cluster(notice) => apply_notice(cx, clients, parts, notice),
-            ShardMessage::Query(query) => answer_query(cx, clients, parts, query),
+        self.run(core, |cx, clients, components| match message {
+            ShardMessage::Part(message) => components.message(cx, from, message),
+            ShardMessage::Completed(completion) => components.completed(cx, *completion),
+            ShardMessage::Cluster(notice) => apply_notice(cx, clients, components, notice),
+            ShardMessage::Query(query) => answer_query(cx, clients, components, query),
         });
     }
 
     fn timer(&mut self, core: &mut ShardCore) {
         self.is_at_rest = false;
         let cx = &mut self.common.context(core);
-        self.components.run(cx, When::Timer);
-        self.components.deliver(cx);
+        self.state.run(cx, When::Timer);
+        self.state.deliver(cx);
         if self.next_tick.take_if(|at| *at <= cx.core.now()).is_some() {
-            self.components.run(cx, When::Tick);
-            self.components.deliver(cx);
+            self.state.run(cx, When::Tick);
+            self.state.deliver(cx);
         }
     }
 
@@ -232,9 +232,9 @@ impl Service for NodeShard {
             return;
         }
         let cx = &mut self.common.context(core);
-        self.components.run(cx, When::TurnEnd);
+        self.state.run(cx, When::TurnEnd);
         let next_tick = *self.next_tick.get_or_insert(cx.core.now() + TICK);
-        let wake_at = self.components.next_due(cx).map_or(next_tick, |due| due.min(next_tick));
+        let wake_at = self.state.next_due(cx).map_or(next_tick, |due| due.min(next_tick));
         cx.core.wake_at(Some(wake_at));
         // A completed send may free what a row polls for, and a shutdown waits for such sends.
         self.is_at_rest =
@@ -242,38 +242,48 @@ impl Service for NodeShard {
     }
 }
 
-fn apply_notice(cx: &mut Context<'_>, clients: &mut Clients, parts: &mut Parts, notice: Notice) {
+fn apply_notice(
+    cx: &mut Context<'_>,
+    clients: &mut Clients,
+    components: &mut Components,
+    notice: Notice,
+) {
     match notice {
-        Notice::Ready => clients.begin_serving(cx, parts),
-        Notice::Stop => Shutdown::begin(cx, clients, parts),
+        Notice::Ready => clients.begin_serving(cx, components),
+        Notice::Stop => Shutdown::begin(cx, clients, components),
         Notice::Delta(delta) => {
-            parts.apply_delta(cx, &delta);
+            components.apply_delta(cx, &delta);
             clients.throttles.follow_metadata(cx);
         }
         Notice::Holds(holds) => Publisher::apply_holds(cx, holds),
         Notice::ProducerIds(block) => {
-            parts.coordinators.producer_ids.refilled(cx, block);
-            parts.coordinators.resume_initialising(cx);
+            components.coordinators.producer_ids.refilled(cx, block);
+            components.coordinators.resume_initialising(cx);
         }
         Notice::IsrChangeRefused(topic_partition, change) => {
             upkeep::isr_change_refused(cx, topic_partition, &change)
         }
         Notice::Forwarded(key, envelope, result) => {
-            parts.forwarding_ended(cx, key, &envelope, result)
+            components.forwarding_ended(cx, key, &envelope, result)
         }
     }
 }
 
-fn answer_query(cx: &mut Context<'_>, clients: &mut Clients, parts: &mut Parts, query: Query) {
+fn answer_query(
+    cx: &mut Context<'_>,
+    clients: &mut Clients,
+    components: &mut Components,
+    query: Query,
+) {
     // Sending fails if the thread that asked has given up waiting.
     match query {
         Query::Snapshot { detail, to } => {
-            let _ = to.send(snapshot::snapshot(cx, clients, parts, detail));
+            let _ = to.send(snapshot::snapshot(cx, clients, components, detail));
         }
         Query::Totals(to) => {
             let _ = to.send(snapshot::totals(cx));
         }
-        Query::Groups(query) => snapshot::answer_about_groups(cx, parts, *query),
+        Query::Groups(query) => snapshot::answer_about_groups(cx, components, *query),
         Query::Connect(pipe) => clients.adopt(cx, pipe),
     }
 }

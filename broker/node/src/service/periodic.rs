@@ -6,10 +6,10 @@
 use std::time::{Duration, Instant};
 
 use crate::clients::Clients;
+use crate::components::Components;
 use crate::context::{Context, caches};
 use crate::disk::pool_size::{Levels, PoolSize};
 use crate::logs::checkpoints::Checkpoints;
-use crate::parts::Parts;
 use crate::replication::upkeep;
 use crate::service::diagnosis::Diagnosis;
 use crate::service::shutdown::Shutdown;
@@ -21,117 +21,123 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The rows run from top to bottom. Each finds out by itself whether it has anything to do.
 const WORK: &[Work] = &[
-    on_timer(|cx, shard| shard.parts.fetches.timer(cx))
-        .due(|_, shard| shard.parts.fetches.deadline()),
-    on_timer(|cx, shard| shard.parts.shares.timer(cx))
-        .due(|cx, shard| shard.parts.shares.deadline(cx)),
-    on_timer(|cx, shard| shard.parts.replication.pushing.timer(cx.core.now()))
-        .due(|_, shard| shard.parts.replication.pushing.deadline()),
-    on_timer(|cx, shard| shard.parts.coordinators.timer(cx))
-        .due(|cx, shard| shard.parts.coordinators.deadline(cx)),
+    on_timer(|cx, shard| shard.components.fetches.timer(cx))
+        .due(|_, shard| shard.components.fetches.deadline()),
+    on_timer(|cx, shard| shard.components.shares.timer(cx))
+        .due(|cx, shard| shard.components.shares.deadline(cx)),
+    on_timer(|cx, shard| shard.components.replication.pushing.timer(cx.core.now()))
+        .due(|_, shard| shard.components.replication.pushing.deadline()),
+    on_timer(|cx, shard| shard.components.coordinators.timer(cx))
+        .due(|cx, shard| shard.components.coordinators.deadline(cx)),
     on_timer(retry_share_state_calls)
-        .due(|_, shard| shard.parts.coordinator_calls.share_state.deadline()),
-    on_timer(|cx, shard| shard.parts.cleaner.resume(cx))
-        .due(|cx, shard| shard.parts.cleaner.deadline(cx)),
-    on_timer(|cx, shard| shard.parts.lifecycle.resume_moves(cx))
-        .due(|_, shard| shard.parts.lifecycle.moves_deadline()),
-    on_timer(|cx, shard| shard.clients.end_throttles(cx, &mut shard.parts))
+        .due(|_, shard| shard.components.coordinator_calls.share_state.deadline()),
+    on_timer(|cx, shard| shard.components.cleaner.resume(cx))
+        .due(|cx, shard| shard.components.cleaner.deadline(cx)),
+    on_timer(|cx, shard| shard.components.lifecycle.resume_moves(cx))
+        .due(|_, shard| shard.components.lifecycle.moves_deadline()),
+    on_timer(|cx, shard| shard.clients.end_throttles(cx, &mut shard.components))
         .due(|_, shard| shard.clients.throttles.deadline()),
     // Housekeeping, once a second.
-    each_tick(|cx, shard| shard.clients.observe(cx, &shard.parts)),
+    each_tick(|cx, shard| shard.clients.observe(cx, &shard.components)),
     each_tick(|cx, shard| shard.clients.tick(cx)),
-    each_tick(|cx, shard| shard.parts.produces.expire(cx)),
-    each_tick(|cx, shard| shard.parts.produces.saturation.tick(cx)),
-    each_tick(|cx, shard| shard.parts.offsets.tick(cx)),
-    each_tick(|cx, shard| shard.parts.shares.partitions.tick(cx)),
-    each_tick(|_, shard| shard.parts.shares.post.tick()),
-    each_tick(|cx, shard| shard.parts.fetches.count_sessions(cx)),
+    each_tick(|cx, shard| shard.components.produces.expire(cx)),
+    each_tick(|cx, shard| shard.components.produces.saturation.tick(cx)),
+    each_tick(|cx, shard| shard.components.offsets.tick(cx)),
+    each_tick(|cx, shard| shard.components.shares.partitions.tick(cx)),
+    each_tick(|_, shard| shard.components.shares.post.tick()),
+    each_tick(|cx, shard| shard.components.fetches.count_sessions(cx)),
     // No event reports a log that has failed to open.
-    each_tick(|cx, shard| shard.parts.fetches.logs_changed(cx)),
-    each_tick(|cx, shard| shard.parts.partition_calls.tick(cx, &mut shard.parts.coordinators)),
-    each_tick(|cx, shard| shard.parts.replication.lag_checks.tick(cx)),
-    each_tick(|cx, _| upkeep::report_high_watermarks(cx)),
-    each_tick(|cx, shard| shard.parts.replication.links.tick(cx)),
-    each_tick(|cx, shard| shard.parts.replication.repairs.tick(cx)),
+    each_tick(|cx, shard| shard.components.fetches.logs_changed(cx)),
     each_tick(|cx, shard| {
-        for space in &mut shard.parts.disk.spaces {
+        shard.components.partition_calls.tick(cx, &mut shard.components.coordinators)
+    }),
+    each_tick(|cx, shard| shard.components.replication.lag_checks.tick(cx)),
+    each_tick(|cx, _| upkeep::report_high_watermarks(cx)),
+    each_tick(|cx, shard| shard.components.replication.links.tick(cx)),
+    each_tick(|cx, shard| shard.components.replication.repairs.tick(cx)),
+    each_tick(|cx, shard| {
+        for space in &mut shard.components.disk.spaces {
             space.tick(cx);
         }
     }),
-    each_tick(|cx, shard| shard.parts.disk.pulse.tick(cx)),
-    each_tick(|cx, shard| shard.parts.disk.usage.tick(cx)),
-    each_tick(|cx, shard| shard.parts.tier.upkeep.poll(cx)),
-    each_tick(|cx, shard| shard.parts.disk.writer.tick(cx)),
-    each_tick(|cx, shard| shard.parts.disk.journals.tick(cx)),
-    each_tick(|cx, shard| shard.parts.producers.tick(cx)),
-    each_tick(|cx, shard| Checkpoints::report(cx, shard.parts.lifecycle.take_unreported(cx))),
-    each_tick(|cx, shard| shard.parts.checkpoints.tick(cx)),
-    each_tick(|cx, shard| shard.parts.coordinators.tick(cx)),
-    each_tick(|cx, shard| shard.parts.coordinators.producer_ids.tick(cx)),
-    each_tick(|cx, shard| shard.parts.coordinators.resume_initialising(cx)),
-    each_tick(|cx, shard| shard.parts.tier.backups.tick(cx, &shard.parts.coordinators)),
-    each_tick(|cx, shard| shard.parts.cleaner.tick(cx)),
-    each_tick(|cx, shard| shard.parts.tier.replicas.tick(cx)),
+    each_tick(|cx, shard| shard.components.disk.pulse.tick(cx)),
+    each_tick(|cx, shard| shard.components.disk.usage.tick(cx)),
+    each_tick(|cx, shard| shard.components.tier.upkeep.poll(cx)),
+    each_tick(|cx, shard| shard.components.disk.writer.tick(cx)),
+    each_tick(|cx, shard| shard.components.disk.journals.tick(cx)),
+    each_tick(|cx, shard| shard.components.producers.tick(cx)),
+    each_tick(|cx, shard| Checkpoints::report(cx, shard.components.lifecycle.take_unreported(cx))),
+    each_tick(|cx, shard| shard.components.checkpoints.tick(cx)),
+    each_tick(|cx, shard| shard.components.coordinators.tick(cx)),
+    each_tick(|cx, shard| shard.components.coordinators.producer_ids.tick(cx)),
+    each_tick(|cx, shard| shard.components.coordinators.resume_initialising(cx)),
+    each_tick(|cx, shard| shard.components.tier.backups.tick(cx, &shard.components.coordinators)),
+    each_tick(|cx, shard| shard.components.cleaner.tick(cx)),
+    each_tick(|cx, shard| shard.components.tier.replicas.tick(cx)),
     each_tick(|cx, _| downloads::tick(cx)),
-    each_tick(|cx, shard| shard.parts.lifecycle.tick(cx)),
-    each_tick(|cx, shard| shard.parts.lifecycle.outages.tick(cx)),
+    each_tick(|cx, shard| shard.components.lifecycle.tick(cx)),
+    each_tick(|cx, shard| shard.components.lifecycle.outages.tick(cx)),
     each_tick(|cx, _| caches::limit_indexes(cx)),
     each_tick(|cx, _| cx.disk.read_cache.free_segments(|segment| cx.logs.is_retired(segment))),
-    each_tick(|_, shard| shard.parts.publisher.change_log.tick()),
+    each_tick(|_, shard| shard.components.publisher.change_log.tick()),
     each_tick(|cx, _| cx.log_limiter.report()),
     each_tick(|cx, _| cx.metadata.audit.tick()),
     // The end of a turn begins with one step of each long task.
     each_turn(|cx, shard| shard.clients.end_failed_logins(cx))
         .due(|_, shard| shard.clients.login_deadline()),
-    each_turn(|cx, shard| shard.parts.coordinator_calls.resume(cx))
-        .due(|cx, shard| now_if(cx, shard.parts.coordinator_calls.has_paused())),
-    each_turn(|cx, shard| shard.parts.partition_calls.resume(cx, &mut shard.parts.coordinators))
-        .due(|cx, shard| now_if(cx, shard.parts.partition_calls.has_postponed())),
-    each_turn(|cx, shard| shard.parts.continue_long_request(cx))
-        .due(|cx, shard| now_if(cx, shard.parts.long_requests.has_work(cx))),
-    each_turn(|cx, shard| shard.clients.rotate(cx, &mut shard.parts))
+    each_turn(|cx, shard| shard.components.coordinator_calls.resume(cx))
+        .due(|cx, shard| now_if(cx, shard.components.coordinator_calls.has_paused())),
+    each_turn(|cx, shard| {
+        shard.components.partition_calls.resume(cx, &mut shard.components.coordinators)
+    })
+    .due(|cx, shard| now_if(cx, shard.components.partition_calls.has_postponed())),
+    each_turn(|cx, shard| shard.components.continue_long_request(cx))
+        .due(|cx, shard| now_if(cx, shard.components.long_requests.has_work(cx))),
+    each_turn(|cx, shard| shard.clients.rotate(cx, &mut shard.components))
         .due(|cx, shard| now_if(cx, !cx.metadata.stopping && shard.clients.has_backlog())),
-    each_turn(continue_coordinators)
-        .due(|cx, shard| now_if(cx, !cx.metadata.stopping && shard.parts.coordinators.has_work())),
-    each_turn(|cx, shard| shard.parts.producers.step(cx)).due(|cx, shard| {
-        shard.parts.producers.deadline(cx.core.now()).filter(|_| !cx.metadata.stopping)
+    each_turn(continue_coordinators).due(|cx, shard| {
+        now_if(cx, !cx.metadata.stopping && shard.components.coordinators.has_work())
     }),
-    each_turn(|cx, shard| shard.parts.retention.step(cx))
-        .due(|cx, shard| at_steady_ms(cx, shard.parts.retention.next_due_ms(cx)))
+    each_turn(|cx, shard| shard.components.producers.step(cx)).due(|cx, shard| {
+        shard.components.producers.deadline(cx.core.now()).filter(|_| !cx.metadata.stopping)
+    }),
+    each_turn(|cx, shard| shard.components.retention.step(cx))
+        .due(|cx, shard| at_steady_ms(cx, shard.components.retention.next_due_ms(cx)))
         .until_shutdown(),
-    each_turn(|cx, shard| shard.parts.flushes.step(cx))
-        .due(|cx, shard| at_steady_ms(cx, shard.parts.flushes.next_due_ms()?))
+    each_turn(|cx, shard| shard.components.flushes.step(cx))
+        .due(|cx, shard| at_steady_ms(cx, shard.components.flushes.next_due_ms()?))
         .until_shutdown(),
-    each_turn(|cx, shard| shard.parts.tier.replicas.step(cx))
-        .due(|cx, shard| now_if(cx, shard.parts.tier.replicas.has_work()))
+    each_turn(|cx, shard| shard.components.tier.replicas.step(cx))
+        .due(|cx, shard| now_if(cx, shard.components.tier.replicas.has_work()))
         .until_shutdown(),
-    each_turn(|cx, shard| shard.parts.replication.repairs.poll(cx))
-        .due(|cx, shard| shard.parts.replication.repairs.deadline(cx.core.now())),
+    each_turn(|cx, shard| shard.components.replication.repairs.poll(cx))
+        .due(|cx, shard| shard.components.replication.repairs.deadline(cx.core.now())),
     // The group commit writes what this turn has appended.
-    each_turn(|cx, shard| shard.parts.commit(cx)).due(|cx, shard| shard.parts.commit_deadline(cx)),
+    each_turn(|cx, shard| shard.components.commit(cx))
+        .due(|cx, shard| shard.components.commit_deadline(cx)),
     each_turn(|cx, shard| shard.clients.send_replies(cx)),
     // The commit may have freed memory and descriptors. Those who waited for them go on, and a
     // second commit writes their records.
-    each_turn(|cx, shard| shard.parts.disk.writer.open_waiting_segments(cx))
-        .due(|cx, shard| soon_if(cx, shard.parts.disk.writer.has_waiting_segments())),
-    each_turn(|cx, shard| shard.parts.produces.renew_turn(cx)),
-    each_turn(|cx, shard| shard.parts.produces.resume_backlog(cx))
-        .due(|cx, shard| soon_if(cx, shard.parts.produces.has_backlog())),
+    each_turn(|cx, shard| shard.components.disk.writer.open_waiting_segments(cx))
+        .due(|cx, shard| soon_if(cx, shard.components.disk.writer.has_waiting_segments())),
+    each_turn(|cx, shard| shard.components.produces.renew_turn(cx)),
+    each_turn(|cx, shard| shard.components.produces.resume_backlog(cx))
+        .due(|cx, shard| soon_if(cx, shard.components.produces.has_backlog())),
     each_turn(resume_clients)
         .due(|cx, shard| soon_if(cx, !cx.metadata.stopping && shard.clients.has_lines())),
-    each_turn(|cx, shard| shard.parts.commit(cx)),
+    each_turn(|cx, shard| shard.components.commit(cx)),
     each_turn(|cx, _| downloads::start(cx)).due(|cx, _| downloads::deadline(cx)),
-    each_turn(|cx, shard| shard.parts.peers.poll(cx))
-        .due(|cx, shard| shard.parts.peers.deadline(cx.core.now())),
-    each_turn(|cx, shard| shard.parts.producers.evict_producers(cx)),
+    each_turn(|cx, shard| shard.components.peers.poll(cx))
+        .due(|cx, shard| shard.components.peers.deadline(cx.core.now())),
+    each_turn(|cx, shard| shard.components.producers.evict_producers(cx)),
     each_turn(|cx, shard| {
-        for space in &mut shard.parts.disk.spaces {
+        for space in &mut shard.components.disk.spaces {
             space.poll(cx);
         }
     }),
     // Replies and messages leave last.
     each_turn(|cx, shard| shard.clients.send_replies(cx)),
-    each_turn(|cx, shard| shard.diagnosis.poll(cx, &mut shard.clients, &mut shard.parts))
+    each_turn(|cx, shard| shard.diagnosis.poll(cx, &mut shard.clients, &mut shard.components))
         .due(|cx, _| soon_if(cx, !cx.outbox.undiagnosed.is_empty())),
     each_turn(|cx, shard| shard.clients.observer.end_turn(cx)),
     each_turn(|cx, _| cx.outbox.flush(cx.core))
@@ -141,50 +147,50 @@ const WORK: &[Work] = &[
     each_turn(continue_shutdown),
 ];
 
-fn retry_share_state_calls(cx: &mut Context<'_>, shard: &mut Components) {
-    let Parts { coordinator_calls, coordinators, .. } = &mut shard.parts;
+fn retry_share_state_calls(cx: &mut Context<'_>, shard: &mut ShardState) {
+    let Components { coordinator_calls, coordinators, .. } = &mut shard.components;
     coordinator_calls.share_state.timer(cx, |caller| coordinators.has_abandoned(caller));
 }
 
-fn continue_coordinators(cx: &mut Context<'_>, shard: &mut Components) {
-    shard.parts.coordinators.continue_loads(cx);
-    shard.parts.coordinators.continue_lists(cx);
+fn continue_coordinators(cx: &mut Context<'_>, shard: &mut ShardState) {
+    shard.components.coordinators.continue_loads(cx);
+    shard.components.coordinators.continue_lists(cx);
 }
 
-fn resume_clients(cx: &mut Context<'_>, shard: &mut Components) {
-    shard.clients.resume_lines(cx, &mut shard.parts);
-    shard.clients.resume_inputs(cx, &mut shard.parts);
+fn resume_clients(cx: &mut Context<'_>, shard: &mut ShardState) {
+    shard.clients.resume_lines(cx, &mut shard.components);
+    shard.clients.resume_inputs(cx, &mut shard.components);
     shard.clients.throttle_inputs(cx);
 }
 
-fn adjust_pool(cx: &mut Context<'_>, shard: &mut Components) {
+fn adjust_pool(cx: &mut Context<'_>, shard: &mut ShardState) {
     let levels = Levels {
         requests: shard.clients.input_held(cx),
         responses: shard.clients.output_held(),
-        uploads: shard.parts.tier.replicas.upload_bytes(cx),
+        uploads: shard.components.tier.replicas.upload_bytes(cx),
     };
     shard.pool_size.adjust(cx, levels);
 }
 
-fn continue_shutdown(cx: &mut Context<'_>, shard: &mut Components) {
+fn continue_shutdown(cx: &mut Context<'_>, shard: &mut ShardState) {
     if cx.metadata.stopping {
-        shard.shutdown.try_to_finish(cx, &shard.clients, &mut shard.parts);
+        shard.shutdown.try_to_finish(cx, &shard.clients, &mut shard.components);
     }
 }
 
 /// All components of a shard.
-pub struct Components {
+pub struct ShardState {
     pub clients: Clients,
-    pub parts: Parts,
+    pub components: Components,
     pub pool_size: PoolSize,
     pub diagnosis: Diagnosis,
     pub shutdown: Shutdown,
 }
 
-impl Components {
+impl ShardState {
     /// Delivers the events and replies that the components have queued.
     pub fn deliver(&mut self, cx: &mut Context<'_>) {
-        self.parts.deliver_events(cx);
+        self.components.deliver_events(cx);
         self.clients.send_replies(cx);
     }
 
@@ -217,8 +223,8 @@ pub enum When {
     TurnEnd,
 }
 
-type Run = fn(&mut Context<'_>, &mut Components);
-type Due = fn(&Context<'_>, &Components) -> Option<Instant>;
+type Run = fn(&mut Context<'_>, &mut ShardState);
+type Due = fn(&Context<'_>, &ShardState) -> Option<Instant>;
 
 /// A row of [`WORK`].
 struct Work {

@@ -9,11 +9,11 @@ use ringlog_ids::{DirIndex, ShardId};
 use ringlog_partition::slab::LogKey;
 
 use crate::clients::Clients;
+use crate::components::Components;
 use crate::context::Context;
 use crate::context::logs::LocalReplica;
 use crate::context::shared::StoppedShard;
 use crate::message::ShardMessage;
-use crate::parts::Parts;
 
 /// How long a shutdown waits for clients to read their responses.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -29,14 +29,14 @@ pub struct Shutdown {
 
 impl Shutdown {
     /// Begins the shutdown. The shard starts no new work after this.
-    pub fn begin(cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
+    pub fn begin(cx: &mut Context<'_>, clients: &Clients, components: &mut Components) {
         if cx.metadata.stopping {
             return;
         }
         cx.metadata.stopping = true;
-        parts.fetches.stop(cx);
-        parts.shares.requests.end_fetches(cx);
-        parts.coordinators.unload_all(cx);
+        components.fetches.stop(cx);
+        components.shares.requests.end_fetches(cx);
+        components.coordinators.unload_all(cx);
         for conn in clients.connections() {
             cx.core.pause(conn);
         }
@@ -61,17 +61,22 @@ impl Shutdown {
     }
 
     /// Once nothing is in flight, puts every log into the shared state, and stops the shard.
-    pub fn try_to_finish(&mut self, cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
+    pub fn try_to_finish(
+        &mut self,
+        cx: &mut Context<'_>,
+        clients: &Clients,
+        components: &mut Components,
+    ) {
         let busy = |log_key: LogKey| {
             let writes =
                 |it: &LocalReplica| it.waits_to_write.contains(&true) || it.is_being_rescued;
             cx.logs.get(log_key).is_some_and(|it| writes(it) || !it.partition.is_quiet())
         };
         let is_settled =
-            DirIndex::all(cx.disk.dirs.len()).all(|dir| parts.lifecycle.is_settled(dir));
-        let is_settled = is_settled && !parts.lifecycle.has_unclosed_logs();
+            DirIndex::all(cx.disk.dirs.len()).all(|dir| components.lifecycle.is_settled(dir));
+        let is_settled = is_settled && !components.lifecycle.has_unclosed_logs();
         let idle = cx.logs.dirty().is_empty() && is_settled && !cx.logs.keys().any(busy);
-        if parts.produces.is_empty() && !parts.lifecycle.is_switching() {
+        if components.produces.is_empty() && !components.lifecycle.is_switching() {
             self.note_answered(cx);
         }
         // Send pending responses first, because a lost acknowledgement costs the client a retry.
@@ -79,7 +84,7 @@ impl Shutdown {
         // from delaying the shutdown.
         let deadline = *self.waits_until.get_or_insert(cx.core.now() + STOP_WAIT_MAX);
         let unsent = cx.shared.answering.load(Ordering::Acquire) > 0
-            || parts.publisher.is_applying()
+            || components.publisher.is_applying()
             || cx.outbox.messages_held() > 0
             || clients
                 .connections()
@@ -92,7 +97,7 @@ impl Shutdown {
         for dir in &mut cx.disk.dirs {
             dir.scheduler.leave_volume();
         }
-        let unopened = parts.lifecycle.unopened_logs(cx);
+        let unopened = components.lifecycle.unopened_logs(cx);
         let log_keys: Vec<_> = cx.logs.keys().collect();
         let open = log_keys.into_iter().filter_map(|log_key| cx.logs.remove(log_key)).collect();
         let stopped = StoppedShard { open, unopened };

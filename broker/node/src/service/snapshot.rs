@@ -18,19 +18,19 @@ use ringlog_wire::Uuid;
 use ringlog_wire::api::{fetch, produce};
 
 use crate::clients::Clients;
+use crate::components::Components;
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
 use crate::files::read::READING_SHARE;
 use crate::logs::outages::Outages;
 use crate::memory::account::Use;
-use crate::parts::Parts;
 use crate::tier::replicas::{damaged_objects, stalled_tiers};
 
 /// The health of this shard, and its figures if `detail` asks for them.
 pub fn snapshot(
     cx: &mut Context<'_>,
     clients: &Clients,
-    parts: &mut Parts,
+    components: &mut Components,
     detail: Detail,
 ) -> Snapshot {
     // This also reviews the logs, on which the other sets below rely.
@@ -66,7 +66,7 @@ pub fn snapshot(
     let figures = match detail {
         Detail::Health => None,
         Detail::All { partitions_max } => {
-            let mut figures = figures(cx, clients, parts, partitions_max);
+            let mut figures = figures(cx, clients, components, partitions_max);
             figures.partitions_offline += logs_opening + logs_failed;
             figures.replication.leaderless = unavailable.leaderless.partitions.count() as u64;
             figures.tier.stalled = stalled_tiers.len() as u64;
@@ -85,20 +85,21 @@ pub fn snapshot(
         logs_failed,
         logs_lost,
         logs_open,
-        offline: parts.lifecycle.outages.offline_partitions(cx),
-        unrepaired: parts.replication.repairs.unrepaired(cx),
-        coordinator_warning: parts.coordinators.memory_warning(cx),
+        offline: components.lifecycle.outages.offline_partitions(cx),
+        unrepaired: components.replication.repairs.unrepaired(cx),
+        coordinator_warning: components.coordinators.memory_warning(cx),
         partitions_warning: partitions_warning(cx),
-        compaction_warning: parts.cleaner.warning(cx),
+        compaction_warning: components.cleaner.warning(cx),
         outdated_leaders: outdated_leaders(cx),
         stalled_tiers,
-        stalled_shares: parts.shares.partitions.stalled(),
-        stuck_letters: parts.shares.partitions.stuck_letters(),
+        stalled_shares: components.shares.partitions.stalled(),
+        stuck_letters: components.shares.partitions.stuck_letters(),
         has_internal_error: cx.counters.internal_errors.is_recent(cx.core.steady_ms()),
-        lacks_journal: cx.shared.config.journal_sizes.usual > 0 && !parts.disk.journals.is_sound(),
+        lacks_journal: cx.shared.config.journal_sizes.usual > 0
+            && !components.disk.journals.is_sound(),
         busy_percent: cx.core.busy_percent(cx.core.shard()),
-        saturated_by: parts.produces.saturation.busiest_partitions(),
-        waits: [clients.waits(cx), parts.produces.waits(cx)].concat(),
+        saturated_by: components.produces.saturation.busiest_partitions(),
+        waits: [clients.waits(cx), components.produces.waits(cx)].concat(),
         unavailable,
         configuration_problems: cx.metadata.configuration_problems(),
         log_dirs: cx.shared.dirs.figures(),
@@ -106,9 +107,9 @@ pub fn snapshot(
         shortages: cx.counters.refusals.figures(cx.core.steady_ms()),
         failing: if is_first { cx.shared.outcomes().lasting(cx.core.now()) } else { Vec::new() },
         connection_warnings: if is_first { cx.shared.connections.warnings() } else { Vec::new() },
-        hanging_transactions: parts.partition_calls.settlements.hanging(cx),
-        recently_settled: parts.partition_calls.settlements.recently_settled(cx),
-        recently_forgotten: parts.partition_calls.settlements.recently_forgotten(cx),
+        hanging_transactions: components.partition_calls.settlements.hanging(cx),
+        recently_settled: components.partition_calls.settlements.recently_settled(cx),
+        recently_forgotten: components.partition_calls.settlements.recently_forgotten(cx),
         on_low_space: on_low_space(cx),
         figures,
     }
@@ -133,12 +134,12 @@ pub fn totals(cx: &mut Context<'_>) -> Totals {
 }
 
 /// Answers a question for the metrics of groups. The thread that asks may have given up waiting.
-pub fn answer_about_groups(cx: &mut Context<'_>, parts: &mut Parts, query: GroupQuery) {
+pub fn answer_about_groups(cx: &mut Context<'_>, components: &mut Components, query: GroupQuery) {
     match query {
         GroupQuery::Groups(after, to) => {
-            let _ = to.send(parts.coordinators.page_of_groups(cx, after.as_ref()));
+            let _ = to.send(components.coordinators.page_of_groups(cx, after.as_ref()));
         }
-        GroupQuery::Shares(keys, to) => parts.coordinators.ask_progress(cx, keys, &to),
+        GroupQuery::Shares(keys, to) => components.coordinators.ask_progress(cx, keys, &to),
         GroupQuery::Ends(partitions, to) => {
             let ends = partitions.into_iter().filter_map(|topic_partition| {
                 Some((topic_partition, end_offset(cx, topic_partition)?))
@@ -193,7 +194,7 @@ fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
 fn figures(
     cx: &mut Context<'_>,
     clients: &Clients,
-    parts: &mut Parts,
+    components: &mut Components,
     partitions_max: usize,
 ) -> Figures {
     let counters = &cx.counters;
@@ -204,7 +205,7 @@ fn figures(
         errors: counters.errors.clone(),
         disk: counters.disk.to_vec(),
         connections: clients.figures(&cx.shared.config),
-        fetches: parts.fetches.figures(),
+        fetches: components.fetches.figures(),
         connections_closed: counters.connections_closed,
         connections_refused: counters.connections_refused.to_vec(),
         held_back: HeldBack {
@@ -225,13 +226,13 @@ fn figures(
         partitions_online: 0,
         partitions_offline: 0,
         tier_reads: counters.tier_reads,
-        shares: parts.shares.partitions.figures(cx),
+        shares: components.shares.partitions.figures(cx),
         topics: Vec::new(),
         gone: counters.gone,
         partitions: Vec::new(),
     };
-    let cached = walk_logs(cx, &parts.lifecycle.outages, &mut figures, partitions_max);
-    figures.memory = memory(cx, parts, cached);
+    let cached = walk_logs(cx, &components.lifecycle.outages, &mut figures, partitions_max);
+    figures.memory = memory(cx, components, cached);
     figures
 }
 
@@ -284,7 +285,7 @@ fn walk_logs(
 }
 
 /// The uses of the account, followed by the pool and its parts.
-fn memory(cx: &mut Context<'_>, parts: &Parts, cached: u64) -> Vec<MemoryUse> {
+fn memory(cx: &mut Context<'_>, components: &Components, cached: u64) -> Vec<MemoryUse> {
     let share = |name, used, budget| MemoryUse { name, used, budget };
     let used = cx.core.pool().used_bytes() as u64;
     let budget = cx.core.pool().budget_bytes() as u64;
@@ -298,7 +299,7 @@ fn memory(cx: &mut Context<'_>, parts: &Parts, cached: u64) -> Vec<MemoryUse> {
     let records = [
         share("chunks", used, budget),
         share("tail_cache", cached, budget),
-        share("journal", parts.disk.journals.used_bytes(), journal_bytes.unwrap_or(0)),
+        share("journal", components.disk.journals.used_bytes(), journal_bytes.unwrap_or(0)),
         share("read_cache", cx.disk.read_cache.memory_bytes() as u64, reading_budget),
         share("bucket_cache", downloads as u64, downloads_budget as u64),
         share("reads", reading, reading_budget),

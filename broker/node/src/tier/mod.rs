@@ -9,7 +9,7 @@ pub mod upkeep;
 /// The parts of a shard that use the bucket. Downloads are a part of the shard's context, because
 /// fetches, lookups and pushes all need them.
 #[derive(Default)]
-pub struct TierParts {
+pub struct TierComponents {
     pub upkeep: upkeep::BucketUpkeep,
     pub replicas: replicas::TieredReplicas,
     pub backups: backups::Backups,

@@ -1,4 +1,4 @@
-//! Routes requests, messages, completions and events to the components (*parts*) of a shard that
+//! Routes requests, messages, completions and events to the components of a shard that
 //! own them.
 
 pub mod publish;
@@ -31,6 +31,7 @@ use ringlog_storage::journal;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::envelope::EnvelopeRequest;
 
+use crate::components::publish::Publisher;
 use crate::context::Context;
 use crate::context::disk::{DiskWork, Queued};
 use crate::context::outbox::Responder;
@@ -54,7 +55,6 @@ use crate::logs::usage::UsageMeter;
 use crate::memory::account::{Charge, Use};
 use crate::message::event::{Event, ShareEvent, StateCaller};
 use crate::message::{Completion, CoordinatorCaller, LinkMessage, Message};
-use crate::parts::publish::Publisher;
 use crate::peers::Peers;
 use crate::replication::{Replication, upkeep};
 use crate::requests::fetch::Fetches;
@@ -63,11 +63,11 @@ use crate::requests::offsets::OffsetLookups;
 use crate::requests::partition_calls::PartitionCalls;
 use crate::requests::produce::{Landed, Produces, fail_unacked};
 use crate::shares::Shares;
-use crate::tier::{TierParts, downloads};
+use crate::tier::{TierComponents, downloads};
 
 /// The components that use the disk for all others.
 #[derive(Default)]
-pub struct DiskParts {
+pub struct DiskComponents {
     pub journals: Journals,
     pub writer: DiskWriter,
     pub reader: DiskReader,
@@ -77,11 +77,11 @@ pub struct DiskParts {
     pub usage: UsageMeter,
 }
 
-impl DiskParts {
+impl DiskComponents {
     /// The components for this many log directories.
-    pub fn new(dirs: usize) -> DiskParts {
+    pub fn new(dirs: usize) -> DiskComponents {
         let spaces = DirIndex::all(dirs).map(SpaceMonitor::new).collect();
-        DiskParts { journals: Journals::new(dirs), spaces, ..DiskParts::default() }
+        DiskComponents { journals: Journals::new(dirs), spaces, ..DiskComponents::default() }
     }
 }
 
@@ -104,7 +104,7 @@ pub enum Forwarder {
 
 /// All components of a shard except its client connections.
 #[derive(Default)]
-pub struct Parts {
+pub struct Components {
     pub produces: Produces,
     pub fetches: Fetches,
     pub shares: Shares,
@@ -122,17 +122,17 @@ pub struct Parts {
     pub replication: Replication,
     pub lifecycle: Lifecycle,
     pub retention: RetentionChecks,
-    pub tier: TierParts,
+    pub tier: TierComponents,
     pub cleaner: LogCleaner,
     pub flushes: FlushTimers,
     pub checkpoints: Checkpoints,
     pub producers: ProducerUpkeep,
-    pub disk: DiskParts,
+    pub disk: DiskComponents,
     /// A buffer for one log's commit; only its capacity is kept.
     pub advanced: Advanced,
 }
 
-impl Parts {
+impl Components {
     /// Handles a client's request. The reply goes through the outbox, now or later. `landed` is
     /// the part of a produce request that was received into pool memory, and `grant` is what a
     /// fetch may read. Returns how many bytes were decompressed.
@@ -284,7 +284,7 @@ impl Parts {
         }
     }
 
-    /// When [`Parts::commit`] has new work, or a delayed write or read to start.
+    /// When [`Components::commit`] has new work, or a delayed write or read to start.
     pub fn commit_deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         if !cx.outbox.events.is_empty() || !cx.logs.dirty().is_empty() || self.fetches.has_woken() {
             return Some(cx.core.now());
@@ -357,7 +357,7 @@ impl Parts {
 
     /// A message from shard `from`, which may be this shard.
     pub fn message(&mut self, cx: &mut Context<'_>, from: ShardId, message: Message) {
-        let Parts { produces, fetches, offsets, partition_calls, coordinators, .. } = self;
+        let Components { produces, fetches, offsets, partition_calls, coordinators, .. } = self;
         match message {
             Message::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
             Message::Produced(results) => {
@@ -752,7 +752,7 @@ impl Parts {
     }
 }
 
-/// Hands a request to the membership thread. [`Parts::forwarding_ended`] gets the response.
+/// Hands a request to the membership thread. [`Components::forwarding_ended`] gets the response.
 fn send_to_controller(cx: &Context<'_>, key: ForwardKey, wrapped: Wrapped) {
     let forward = Forward { shard: cx.metadata.shard, key, wrapped };
     cx.shared.cluster.post(MembershipMessage::Forward(forward));
