@@ -39,7 +39,7 @@ use anyhow::{Context, anyhow};
 use ringlog_cluster::membership::handle::{Cluster, MembershipMessage};
 use ringlog_config::{Config, FetchPath, HttpListen, Listener};
 use ringlog_console::Http;
-use ringlog_console::health::Survey;
+use ringlog_console::health::BrokerSnapshot;
 use ringlog_dirs::space::DiskSpace;
 use ringlog_ids::DirIndex;
 use ringlog_metadata::Image;
@@ -361,7 +361,7 @@ impl Server {
 
     /// Collects what `/health` and `/ready` are decided by, for a test that has no HTTP. Call the
     /// result when the shards have had time to answer.
-    pub fn begin_survey(&self) -> impl FnOnce() -> Survey + use<> {
+    pub fn begin_survey(&self) -> impl FnOnce() -> BrokerSnapshot + use<> {
         ringlog_console::begin_survey(
             &self.handle.remote().wrapping(ShardMessage::Query),
             Arc::clone(&self.status),

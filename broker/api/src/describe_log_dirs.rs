@@ -19,7 +19,7 @@ use ringlog_metrics::status::Findings;
 use ringlog_partition::replica::TopicName;
 use ringlog_wire::api::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTopic, Fitness,
+    DescribeLogDirsResult, DescribeLogDirsTopic, WriteHealth,
 };
 use ringlog_wire::error::ErrorCode;
 
@@ -65,8 +65,8 @@ pub fn handle(
         subrequests.push(metadata.placed(&name.name, *index), MeasureSize);
     }
     let dirs = Arc::clone(&metadata.dirs);
-    let fitness = metadata.offline.fitness() as i8;
-    let has_failed = fitness == Fitness::Failed as i8;
+    let write_health = metadata.offline.write_health() as i8;
+    let has_failed = write_health == WriteHealth::Failed as i8;
     let sources = metadata.config_sources();
     let cordons: Vec<_> = dirs.open.iter().map(|dir| is_cordoned(sources, &dir.path)).collect();
     let describe = move |answers| {
@@ -81,7 +81,7 @@ pub fn handle(
         });
         let results = open.chain(dirs.absent.iter().map(|dir| offline(&dir.path))).collect();
         let unfit_dirs = dirs.open.iter().filter(|it| !it.is_fit()).map(|it| it.id).collect();
-        DescribeLogDirsResponse { results, fitness, unfit_dirs, ..Default::default() }
+        DescribeLogDirsResponse { results, write_health, unfit_dirs, ..Default::default() }
     };
     if body.topics.is_some_and(|topics| topics.is_empty()) {
         return Outcome::Diagnose(request.respond(move |Findings { problems, warnings }| {
@@ -143,7 +143,7 @@ fn online(dir: &LogDir, topics: Topics, is_cordoned: bool) -> DescribeLogDirsRes
         name: name.into(),
         partitions: partitions.into_values().collect(),
     });
-    let space = dir.space.figures();
+    let space = dir.space.metrics();
     let if_known = |bytes| if space.total_bytes == 0 { -1 } else { signed(bytes) };
     DescribeLogDirsResult {
         error_code: ErrorCode::None,

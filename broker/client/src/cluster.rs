@@ -8,7 +8,7 @@ use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 use ringlog_wire::api::describe_log_dirs::{
-    self, DescribeLogDirsRequest, DescribeLogDirsResponse, Fitness,
+    self, DescribeLogDirsRequest, DescribeLogDirsResponse, WriteHealth,
 };
 use ringlog_wire::api::describe_quorum::ReplicaState;
 use ringlog_wire::api::list_partition_reassignments::PlanStatus;
@@ -24,7 +24,7 @@ use crate::view::{Quorum, address_of, describe_brokers, read_plan};
 /// A voter counts as unreachable if it has not fetched for this many milliseconds.
 const SILENT_MS: i64 = 3000;
 /// How long a broker may take to say how it is.
-const FITNESS_TIMEOUT: Duration = Duration::from_secs(3);
+const WRITE_HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The bit of Describe among the authorized operations. Kafka's `AclOperation` gives its number.
 const MAY_DESCRIBE: i32 = 1 << 8;
 /// The most partitions that one sentence names.
@@ -324,14 +324,14 @@ struct Report {
 
 impl Report {
     fn ask(bootstrap: &Bootstrap, Broker { id, address, .. }: &Broker) -> Report {
-        let direct = bootstrap.at(address.clone()).with_timeout(FITNESS_TIMEOUT);
+        let direct = bootstrap.at(address.clone()).with_timeout(WRITE_HEALTH_TIMEOUT);
         let began = now();
         let request = DescribeLogDirsRequest::default();
         let answer: Result<DescribeLogDirsResponse> = Client::connect_to(direct)
             .and_then(|mut it| it.call(&describe_log_dirs::API, &request));
         let what = match &answer {
             Ok(response) => write_problem(response),
-            Err(_) if now() >= began + FITNESS_TIMEOUT => Some(format!(
+            Err(_) if now() >= began + WRITE_HEALTH_TIMEOUT => Some(format!(
                 "does not answer at {address}. Its disk may be frozen, or a shard stuck"
             )),
             // The advertised address may not be meant for this machine.
@@ -344,7 +344,7 @@ impl Report {
 }
 
 fn write_problem(response: &DescribeLogDirsResponse) -> Option<String> {
-    if let Some(why) = Fitness::of_code(response.fitness).problem() {
+    if let Some(why) = WriteHealth::of_code(response.write_health).problem() {
         return Some(format!("cannot write, because {why}"));
     }
     let offline = response.results.iter().filter(|dir| !dir.error_code.is_none());

@@ -12,12 +12,12 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use ringlog_metadata::cluster::availability::{PartitionList, Shortage};
-use ringlog_metadata::cluster::fitness::Fitness;
+use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_metrics::Snapshot;
 use ringlog_metrics::offline::Cause;
 use ringlog_metrics::outcomes::{Failing, LATE, Symptom};
-use ringlog_metrics::refusals::{Fault, Lack};
-use ringlog_metrics::snapshot::{LogDirFigures, shortages};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::snapshot::{LogDirMetrics, shortages};
 use ringlog_metrics::status::{ControllerOutage, Findings, NewAddress, ProcessStatus};
 use ringlog_metrics::waits::{Wait, Waiting};
 use ringlog_partition::tier::replica::Problem;
@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 /// Everything that is known about the broker at one moment.
 #[derive(Clone, Debug, Default)]
-pub struct Survey {
+pub struct BrokerSnapshot {
     /// How many shards run. It is 0 while the broker starts.
     pub shards: usize,
     /// The snapshots of the shards that have answered.
@@ -36,20 +36,20 @@ pub struct Survey {
     pub was_ready: bool,
 }
 
-impl Survey {
+impl BrokerSnapshot {
     /// Whether the broker has not begun to serve. This is false on a pure controller.
     fn is_starting(&self) -> bool {
         self.shards == 0 && !self.status.controller.as_ref().is_some_and(|it| it.is_alone)
     }
 
-    fn log_dirs(&self) -> &[LogDirFigures] {
+    fn log_dirs(&self) -> &[LogDirMetrics] {
         self.snapshots.first().map_or(&[], |shard| &shard.log_dirs)
     }
 
     /// The message about one recent refusal for each resource.
-    fn refusals(&self, fault: Fault) -> BTreeMap<Lack, String> {
+    fn refusals(&self, fault: Fault) -> BTreeMap<ExhaustedResource, String> {
         let all = shortages(&self.snapshots, &self.status).filter(|it| it.fault == fault);
-        all.filter_map(|it| Some((it.lack, it.recent.clone()?))).collect()
+        all.filter_map(|it| Some((it.resource, it.recent.clone()?))).collect()
     }
 
     fn run(&self, checks: &[Check]) -> Vec<String> {
@@ -67,7 +67,7 @@ impl Survey {
 }
 
 /// Looks for one kind of problem. Each text that it returns says what is wrong and what to do.
-type Check = fn(&Survey) -> Vec<String>;
+type Check = fn(&BrokerSnapshot) -> Vec<String>;
 
 /// The problems that make `/health` answer 503.
 const HEALTH_CHECKS: &[Check] = &[
@@ -133,7 +133,7 @@ pub struct Verdict {
 
 impl Verdict {
     /// Runs the checks. `word` is the status if none of them finds anything.
-    fn of(survey: &Survey, checks: &[Check], word: &str) -> Verdict {
+    fn of(survey: &BrokerSnapshot, checks: &[Check], word: &str) -> Verdict {
         let mut reasons = survey.run(checks);
         reasons.dedup();
         let is_good = reasons.is_empty();
@@ -164,7 +164,7 @@ impl Verdict {
 }
 
 /// Whether everything works. A long start is not a problem by itself.
-pub fn health(survey: &Survey) -> Verdict {
+pub fn health(survey: &BrokerSnapshot) -> Verdict {
     let word = if survey.is_starting() { "starting" } else { "healthy" };
     let mut verdict = Verdict::of(survey, HEALTH_CHECKS, word);
     let warnings = survey.run(WARNINGS);
@@ -175,28 +175,28 @@ pub fn health(survey: &Survey) -> Verdict {
 }
 
 /// The reasons and the warnings of [`health`].
-pub fn findings(survey: &Survey) -> Findings {
+pub fn findings(survey: &BrokerSnapshot) -> Findings {
     Findings { problems: survey.run(HEALTH_CHECKS), warnings: survey.run(WARNINGS) }
 }
 
 /// Like [`findings`], for a shard that has surveyed the broker itself.
 pub fn diagnose(shards: usize, snapshots: Vec<Snapshot>, status: ProcessStatus) -> Findings {
-    findings(&Survey { shards, snapshots, status, was_ready: true })
+    findings(&BrokerSnapshot { shards, snapshots, status, was_ready: true })
 }
 
 /// Whether this process serves clients, if only with reads.
-pub fn ready(survey: &Survey) -> Verdict {
+pub fn ready(survey: &BrokerSnapshot) -> Verdict {
     Verdict::of(survey, READINESS_CHECKS, "ready")
 }
 
 /// Whether this process is ready, its replicas are in sync, its controller has its vote, and the
 /// others can find it. Then the next node may restart.
-pub fn caught_up(survey: &Survey) -> Verdict {
+pub fn caught_up(survey: &BrokerSnapshot) -> Verdict {
     let checks = [READINESS_CHECKS, &[new_address, replicas_behind, missing_vote]].concat();
     Verdict::of(survey, &checks, "caught up")
 }
 
-fn missing_vote(survey: &Survey) -> Vec<String> {
+fn missing_vote(survey: &BrokerSnapshot) -> Vec<String> {
     problem_if(
         survey.status.controller.as_ref().is_some_and(|it| it.is_vote_missing),
         "This controller has not caught up with the metadata log, or is not a voter yet. Do not \
@@ -204,7 +204,7 @@ fn missing_vote(survey: &Survey) -> Vec<String> {
     )
 }
 
-fn new_address(survey: &Survey) -> Vec<String> {
+fn new_address(survey: &BrokerSnapshot) -> Vec<String> {
     let Some(NewAddress { ip, .. }) = survey.status.new_address else { return Vec::new() };
     vec![format!(
         "This node has started at {ip}, and DNS caches may still have an older address. Do not \
@@ -212,17 +212,17 @@ fn new_address(survey: &Survey) -> Vec<String> {
     )]
 }
 
-fn replicas_behind(survey: &Survey) -> Vec<String> {
+fn replicas_behind(survey: &BrokerSnapshot) -> Vec<String> {
     let behind = survey.snapshots.iter().map(|shard| &shard.unavailable.behind);
     let problem = |all| format!("This broker's replicas are not in sync yet: {all}.");
     behind.filter(|it| it.count() > 0).map(problem).collect()
 }
 
-fn refused_schemas_topic(survey: &Survey) -> Vec<String> {
+fn refused_schemas_topic(survey: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(survey.status.registry.problem.clone())
 }
 
-fn restricted_registry(survey: &Survey) -> Vec<String> {
+fn restricted_registry(survey: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(survey.status.registry.warning.clone())
 }
 
@@ -230,7 +230,7 @@ fn problem_if(is_present: bool, text: &str) -> Vec<String> {
     Vec::from_iter(is_present.then(|| text.to_string()))
 }
 
-fn starting(survey: &Survey) -> Vec<String> {
+fn starting(survey: &BrokerSnapshot) -> Vec<String> {
     let opening = survey.status.opening;
     let text = match opening.logs {
         0 => "The node is starting: it is reading the metadata.".to_string(),
@@ -239,7 +239,7 @@ fn starting(survey: &Survey) -> Vec<String> {
     problem_if(survey.is_starting(), &text)
 }
 
-fn silent_shards(survey: &Survey) -> Vec<String> {
+fn silent_shards(survey: &BrokerSnapshot) -> Vec<String> {
     let silent = (0..survey.shards).filter(|shard| !survey.any_shard(|it| it.shard == *shard));
     let problem = |shard| {
         format!(
@@ -250,7 +250,7 @@ fn silent_shards(survey: &Survey) -> Vec<String> {
     silent.map(problem).collect()
 }
 
-fn saturated_shards(survey: &Survey) -> Vec<String> {
+fn saturated_shards(survey: &BrokerSnapshot) -> Vec<String> {
     let lowest = survey.snapshots.iter().map(|it| it.busy_percent).min().unwrap_or(0);
     let warning = |Snapshot { shard, busy_percent, saturated_by, .. }: &Snapshot| {
         let named = |(name, records): &(String, i64)| format!("{name} ({records} records/s)");
@@ -269,34 +269,34 @@ fn saturated_shards(survey: &Survey) -> Vec<String> {
     survey.snapshots.iter().filter_map(warning).collect()
 }
 
-fn saturated_volumes(survey: &Survey) -> Vec<String> {
+fn saturated_volumes(survey: &BrokerSnapshot) -> Vec<String> {
     let saturated = survey.log_dirs().iter().filter(|dir| dir.is_saturated);
     saturated.map(|dir| ringlog_metrics::log_dirs::saturation_warning(&dir.path)).collect()
 }
 
-fn filling_coordinators(survey: &Survey) -> Vec<String> {
+fn filling_coordinators(survey: &BrokerSnapshot) -> Vec<String> {
     survey.snapshots.iter().flat_map(|shard| shard.coordinator_warning.clone()).collect()
 }
 
-fn many_partitions(survey: &Survey) -> Vec<String> {
+fn many_partitions(survey: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(survey.snapshots.iter().find_map(|shard| shard.partitions_warning.clone()))
 }
 
-fn lagging_compaction(survey: &Survey) -> Vec<String> {
+fn lagging_compaction(survey: &BrokerSnapshot) -> Vec<String> {
     survey.snapshots.iter().filter_map(|shard| shard.compaction_warning.clone()).collect()
 }
 
-fn waiting_balancing(survey: &Survey) -> Vec<String> {
+fn waiting_balancing(survey: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(
         survey.status.controller.as_ref().and_then(|it| it.balancing.as_ref()?.problem()),
     )
 }
 
-fn stalled_or_failed(survey: &Survey) -> Vec<String> {
-    let what = match survey.status.fitness {
-        Fitness::Stalled => "writes do not complete, or one of its shards is stuck",
-        Fitness::Failed => "disk answers with errors",
-        Fitness::Fit | Fitness::Doubtful | Fitness::Full => return Vec::new(),
+fn stalled_or_failed(survey: &BrokerSnapshot) -> Vec<String> {
+    let what = match survey.status.write_health {
+        WriteHealth::Stalled => "writes do not complete, or one of its shards is stuck",
+        WriteHealth::Failed => "disk answers with errors",
+        WriteHealth::Fit | WriteHealth::Doubtful | WriteHealth::Full => return Vec::new(),
     };
     vec![format!(
         "This broker's {what}. It hands its partitions to the replicas that can write, and returns \
@@ -304,15 +304,15 @@ fn stalled_or_failed(survey: &Survey) -> Vec<String> {
     )]
 }
 
-fn failed_only_controller(survey: &Survey) -> Vec<String> {
+fn failed_only_controller(survey: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(survey.status.final_failure().map(str::to_string))
 }
 
-fn own_controller(survey: &Survey) -> Vec<String> {
+fn own_controller(survey: &BrokerSnapshot) -> Vec<String> {
     survey.status.controller.iter().filter_map(|it| it.problem.clone()).collect()
 }
 
-fn missing_controller(survey: &Survey) -> Vec<String> {
+fn missing_controller(survey: &BrokerSnapshot) -> Vec<String> {
     let problem = |ControllerOutage { last_tried, why }: &ControllerOutage| {
         format!(
             "No active controller can be reached (last tried {last_tried}: {why}). Leaders, \
@@ -324,10 +324,10 @@ fn missing_controller(survey: &Survey) -> Vec<String> {
     survey.status.controller_outage.iter().filter(|_| !has_other_cause).map(problem).collect()
 }
 
-fn fenced(survey: &Survey) -> Vec<String> {
+fn fenced(survey: &BrokerSnapshot) -> Vec<String> {
     problem_if(
         survey.any_shard(|shard| shard.is_fenced && !shard.is_leaving)
-            && !survey.status.fitness.is_down()
+            && !survey.status.write_health.is_down()
             && survey.status.new_address.is_none(),
         "This broker is fenced, so it leads no partitions. That is normal for a moment after a \
          start. If it lasts, the controller does not get this broker's heartbeats: check the \
@@ -336,7 +336,7 @@ fn fenced(survey: &Survey) -> Vec<String> {
 }
 
 /// One problem for each cause, with the replicas that it has taken offline.
-fn offline_replicas(survey: &Survey) -> Vec<String> {
+fn offline_replicas(survey: &BrokerSnapshot) -> Vec<String> {
     let mut offline: Vec<_> = survey.snapshots.iter().flat_map(|shard| &shard.offline).collect();
     offline.sort_unstable();
     let mut by_cause = BTreeMap::<Cause, PartitionList>::new();
@@ -349,7 +349,7 @@ fn offline_replicas(survey: &Survey) -> Vec<String> {
     by_cause.into_iter().map(problem).collect()
 }
 
-fn damaged_objects(survey: &Survey) -> Vec<String> {
+fn damaged_objects(survey: &BrokerSnapshot) -> Vec<String> {
     let keys = survey.snapshots.iter().flat_map(|shard| &shard.damaged_objects);
     let mut damaged = PartitionList::default();
     for key in BTreeSet::from_iter(keys) {
@@ -364,7 +364,7 @@ fn damaged_objects(survey: &Survey) -> Vec<String> {
     problem_if(damaged.count() > 0, &text)
 }
 
-fn damaged_replicas(survey: &Survey) -> Vec<String> {
+fn damaged_replicas(survey: &BrokerSnapshot) -> Vec<String> {
     let mut damaged = PartitionList::default();
     for it in survey.snapshots.iter().flat_map(|shard| &shard.unrepaired) {
         damaged.push(it);
@@ -378,7 +378,7 @@ fn damaged_replicas(survey: &Survey) -> Vec<String> {
     problem_if(damaged.count() > 0, &text)
 }
 
-fn outdated_leaders(survey: &Survey) -> Vec<String> {
+fn outdated_leaders(survey: &BrokerSnapshot) -> Vec<String> {
     let mut logs = PartitionList::default();
     for it in survey.snapshots.iter().flat_map(|shard| &shard.outdated_leaders) {
         logs.push(it);
@@ -393,7 +393,7 @@ fn outdated_leaders(survey: &Survey) -> Vec<String> {
 }
 
 /// One problem for each kind of cause, in the words of the first replica that has it.
-fn stalled_tiers(survey: &Survey) -> Vec<String> {
+fn stalled_tiers(survey: &BrokerSnapshot) -> Vec<String> {
     let mut by_cause: Vec<(&Problem, PartitionList)> = Vec::new();
     for (cause, partition) in survey.snapshots.iter().flat_map(|shard| &shard.stalled_tiers) {
         let known = by_cause.iter().position(|(it, _)| discriminant(*it) == discriminant(cause));
@@ -415,22 +415,22 @@ const LONG_WAIT: Duration = Duration::from_secs(5);
 /// From this time on, it is a problem. Clients give up on a request after 30 seconds.
 const FAILING_WAIT: Duration = Duration::from_secs(15);
 
-fn is_failing(survey: &Survey, waiting: &Waiting) -> bool {
+fn is_failing(survey: &BrokerSnapshot, waiting: &Waiting) -> bool {
     let is_backpressure = matches!(waiting.reason, Wait::RecordMemory | Wait::RequestMemory)
         && survey.log_dirs().iter().any(|dir| dir.is_saturated);
     waiting.reason.is_fault_of_broker() && waiting.longest >= FAILING_WAIT && !is_backpressure
 }
 
-fn failing_waits(survey: &Survey) -> Vec<String> {
+fn failing_waits(survey: &BrokerSnapshot) -> Vec<String> {
     describe_waits(survey, |it| is_failing(survey, it))
 }
 
-fn long_waits(survey: &Survey) -> Vec<String> {
+fn long_waits(survey: &BrokerSnapshot) -> Vec<String> {
     describe_waits(survey, |it| it.longest >= LONG_WAIT && !is_failing(survey, it))
 }
 
 /// One text for each reason whose longest wait passes the `test`.
-fn describe_waits(survey: &Survey, test: impl Fn(&Waiting) -> bool) -> Vec<String> {
+fn describe_waits(survey: &BrokerSnapshot, test: impl Fn(&Waiting) -> bool) -> Vec<String> {
     let describe = |reason: Wait| {
         let all = survey.snapshots.iter().flat_map(|shard| &shard.waits);
         let first = all.filter(|it| it.reason == reason).max_by_key(|it| it.longest)?;
@@ -441,7 +441,7 @@ fn describe_waits(survey: &Survey, test: impl Fn(&Waiting) -> bool) -> Vec<Strin
     Wait::ALL.into_iter().filter_map(describe).collect()
 }
 
-fn stalled_shares(survey: &Survey) -> Vec<String> {
+fn stalled_shares(survey: &BrokerSnapshot) -> Vec<String> {
     let count = survey.sum(|shard| shard.stalled_shares);
     let problem = format!(
         "Share groups stand still on {count} partitions, because their share coordinator is not \
@@ -450,7 +450,7 @@ fn stalled_shares(survey: &Survey) -> Vec<String> {
     problem_if(count > 0, &problem)
 }
 
-fn stuck_letters(survey: &Survey) -> Vec<String> {
+fn stuck_letters(survey: &BrokerSnapshot) -> Vec<String> {
     let stuck = survey.snapshots.iter().find_map(|shard| shard.stuck_letters.as_ref());
     Vec::from_iter(stuck.map(|(group, why)| {
         format!(
@@ -461,53 +461,53 @@ fn stuck_letters(survey: &Survey) -> Vec<String> {
     }))
 }
 
-fn lacking_journal(survey: &Survey) -> Vec<String> {
+fn lacking_journal(survey: &BrokerSnapshot) -> Vec<String> {
     let problem = "A journal cannot be written, so producers are slower. Check the disk and its \
                    free space. If this remains, restart the broker.";
     problem_if(survey.any_shard(|it| it.lacks_journal), problem)
 }
 
-fn internal_errors(survey: &Survey) -> Vec<String> {
+fn internal_errors(survey: &BrokerSnapshot) -> Vec<String> {
     let problem = "A coordinator or a share partition has had an internal error in the last \
                    minute. The broker retries by itself. Please report the error in its log.";
     problem_if(survey.any_shard(|it| it.has_internal_error), problem)
 }
 
-fn configuration_problems(survey: &Survey) -> Vec<String> {
+fn configuration_problems(survey: &BrokerSnapshot) -> Vec<String> {
     survey.snapshots.first().map(|shard| shard.configuration_problems.clone()).unwrap_or_default()
 }
 
-fn tls_stores(survey: &Survey) -> Vec<String> {
+fn tls_stores(survey: &BrokerSnapshot) -> Vec<String> {
     survey.status.tls.iter().flat_map(|listener| listener.problems.clone()).collect()
 }
 
-fn missing_signing_keys(survey: &Survey) -> Vec<String> {
+fn missing_signing_keys(survey: &BrokerSnapshot) -> Vec<String> {
     survey.status.key_problems.values().cloned().collect()
 }
 
-fn unusable_bucket(survey: &Survey) -> Vec<String> {
+fn unusable_bucket(survey: &BrokerSnapshot) -> Vec<String> {
     survey.status.bucket.iter().filter_map(|bucket| bucket.problem.clone()).collect()
 }
 
 /// The backups of all shards usually fail for the same reason, so one of them stands for all.
-fn failing_backups(survey: &Survey) -> Vec<String> {
+fn failing_backups(survey: &BrokerSnapshot) -> Vec<String> {
     Vec::from_iter(survey.status.backups.values().find_map(|shard| shard.problem.clone()))
 }
 
-fn full_disk(survey: &Survey) -> Vec<String> {
+fn full_disk(survey: &BrokerSnapshot) -> Vec<String> {
     let advice = Cause::DiskFull.advice();
     let full = survey.log_dirs().iter().filter(|dir| dir.space.is_full);
     full.map(|dir| format!("producers are refused: {advice} ({})", dir.path)).collect()
 }
 
-fn offline_log_dirs(survey: &Survey) -> Vec<String> {
-    let problem = |LogDirFigures { path, problem, .. }: &LogDirFigures| {
+fn offline_log_dirs(survey: &BrokerSnapshot) -> Vec<String> {
+    let problem = |LogDirMetrics { path, problem, .. }: &LogDirMetrics| {
         Some(format!("The log directory {path} is offline: {}.", problem.as_ref()?))
     };
     survey.log_dirs().iter().filter_map(problem).collect()
 }
 
-fn leaderless_partitions(survey: &Survey) -> Vec<String> {
+fn leaderless_partitions(survey: &BrokerSnapshot) -> Vec<String> {
     let problem = |Shortage { partitions, brokers }: &Shortage| {
         format!(
             "Partitions of the cluster have no leader and cannot be read or written ({} in all: \
@@ -522,7 +522,7 @@ fn leaderless_partitions(survey: &Survey) -> Vec<String> {
     found.filter(|it| it.partitions.count() > 0).map(problem).collect()
 }
 
-fn partitions_under_min_isr(survey: &Survey) -> Vec<String> {
+fn partitions_under_min_isr(survey: &BrokerSnapshot) -> Vec<String> {
     let problem = |Shortage { partitions, brokers }: &Shortage| {
         format!(
             "Partitions that this broker leads are below min.insync.replicas and refuse writes \
@@ -536,7 +536,7 @@ fn partitions_under_min_isr(survey: &Survey) -> Vec<String> {
     found.filter(|it| it.partitions.count() > 0).map(problem).collect()
 }
 
-fn hanging_transactions(survey: &Survey) -> Vec<String> {
+fn hanging_transactions(survey: &BrokerSnapshot) -> Vec<String> {
     let mut held = PartitionList::default();
     for it in survey.snapshots.iter().flat_map(|it| &it.hanging_transactions) {
         held.push(it);
@@ -549,7 +549,7 @@ fn hanging_transactions(survey: &Survey) -> Vec<String> {
     problem_if(held.count() > 0, &text)
 }
 
-fn settled_transactions(survey: &Survey) -> Vec<String> {
+fn settled_transactions(survey: &BrokerSnapshot) -> Vec<String> {
     let partition = survey.snapshots.iter().find_map(|it| it.recently_settled.as_ref());
     let settled = partition.map(|partition| {
         format!(
@@ -567,18 +567,19 @@ fn settled_transactions(survey: &Survey) -> Vec<String> {
     settled.into_iter().chain(forgotten).collect()
 }
 
-fn refused_clients(survey: &Survey) -> Vec<String> {
+fn refused_clients(survey: &BrokerSnapshot) -> Vec<String> {
     survey.refusals(Fault::Broker).into_values().collect()
 }
 
-fn clients_at_their_limit(survey: &Survey) -> Vec<String> {
+fn clients_at_their_limit(survey: &BrokerSnapshot) -> Vec<String> {
     survey.refusals(Fault::Client).into_values().collect()
 }
 
-fn failing_requests(survey: &Survey) -> Vec<String> {
+fn failing_requests(survey: &BrokerSnapshot) -> Vec<String> {
     let excuses = survey.refusals(Fault::Client);
     let failing = survey.snapshots.iter().flat_map(|shard| &shard.failing);
-    let failing = failing.filter(|it| !excuses.keys().any(|lack| it.symptom.may_come_from(*lack)));
+    let failing =
+        failing.filter(|it| !excuses.keys().any(|resource| it.symptom.may_come_from(*resource)));
     let named = Vec::from_iter(failing.map(|Failing { api, symptom }| match symptom {
         Symptom::Error(code) => format!("{api} gets {}", code.name()),
         Symptom::Late => format!("{api} is more than {} s late", LATE.as_secs()),
@@ -591,13 +592,13 @@ fn failing_requests(survey: &Survey) -> Vec<String> {
     problem_if(!named.is_empty(), &text)
 }
 
-fn many_connections(survey: &Survey) -> Vec<String> {
+fn many_connections(survey: &BrokerSnapshot) -> Vec<String> {
     survey.snapshots.iter().flat_map(|shard| shard.connection_warnings.clone()).collect()
 }
 
-fn low_space(survey: &Survey) -> Vec<String> {
+fn low_space(survey: &BrokerSnapshot) -> Vec<String> {
     let low = survey.log_dirs().iter().enumerate().filter(|(_, dir)| dir.space.is_low());
-    let warnings = low.map(|(index, LogDirFigures { path, space, .. })| {
+    let warnings = low.map(|(index, LogDirMetrics { path, space, .. })| {
         let mut topics = BTreeMap::<&str, u64>::new();
         let replicas = survey.snapshots.iter().flat_map(|shard| &shard.on_low_space);
         for replica in replicas.filter(|it| it.dir.index() == index) {
@@ -613,7 +614,7 @@ fn low_space(survey: &Survey) -> Vec<String> {
             "The log directory {path} has only {} of {} MiB left for producers. {largest} {}",
             space.available_bytes >> 20,
             space.total_bytes >> 20,
-            Lack::DiskSpace.words().remedy
+            ExhaustedResource::DiskSpace.description().remedy
         )
     });
     warnings.collect()
@@ -626,7 +627,7 @@ fn named(brokers: &BTreeSet<i32>) -> String {
 }
 
 /// Reports that no log is usable. Only a restart reopens a log whose flush has failed.
-fn no_usable_log(survey: &Survey) -> Vec<String> {
+fn no_usable_log(survey: &BrokerSnapshot) -> Vec<String> {
     let usable = survey.sum(|shard| shard.logs_open + shard.logs_opening);
     problem_if(
         usable == 0 && survey.sum(|shard| shard.logs_lost) > 0,
@@ -635,7 +636,7 @@ fn no_usable_log(survey: &Survey) -> Vec<String> {
     )
 }
 
-fn out_of_service(survey: &Survey) -> Vec<String> {
+fn out_of_service(survey: &BrokerSnapshot) -> Vec<String> {
     // Only a controller can unfence a broker, and without a controller a restart would never end.
     let waits_for_controller = survey.was_ready && survey.status.controller_outage.is_some();
     if survey.any_shard(|shard| shard.stopping || shard.is_leaving) {
@@ -691,7 +692,7 @@ mod tests {
             (vec![shard(0), Snapshot { is_leaving: true, ..fenced() }], true, false, "stopping"),
         ];
         for (snapshots, healthy, is_ready, why) in cases {
-            let survey = Survey { shards: 2, snapshots, ..Survey::default() };
+            let survey = BrokerSnapshot { shards: 2, snapshots, ..BrokerSnapshot::default() };
             let health = health(&survey);
             let ready = ready(&survey);
             assert_eq!((health.is_good, ready.is_good), (healthy, is_ready), "{survey:?}");
@@ -713,7 +714,8 @@ mod tests {
                 ..Default::default()
             };
             let status = ProcessStatus { controller: Some(own), ..ProcessStatus::default() };
-            let survey = Survey { shards: 1, snapshots: vec![shard(0)], status, was_ready: true };
+            let survey =
+                BrokerSnapshot { shards: 1, snapshots: vec![shard(0)], status, was_ready: true };
             assert!(health(&survey).line().contains("The controller has stopped."));
             assert_eq!(ready(&survey).is_good, voters > 1);
         }
@@ -724,8 +726,11 @@ mod tests {
         let saturated_by = Some(vec![("orders-3".into(), 9000)]);
         let busy = Snapshot { busy_percent: 97, saturated_by, ..shard(1) };
         let idle = Snapshot { busy_percent: 4, ..shard(0) };
-        let health =
-            health(&Survey { shards: 2, snapshots: vec![idle, busy], ..Survey::default() });
+        let health = health(&BrokerSnapshot {
+            shards: 2,
+            snapshots: vec![idle, busy],
+            ..BrokerSnapshot::default()
+        });
         let expected = "Shard 1 is 97 % busy, while another shard is 4 % busy. Its busiest \
             partitions are orders-3 (9000 records/s).";
         assert!(health.is_good && health.body["warnings"].to_string().contains(expected));
@@ -744,7 +749,8 @@ mod tests {
             let longest = Duration::from_secs(seconds);
             let waits = vec![Waiting { reason, count: 1, longest, who: "orders-3".into() }];
             let snapshots = vec![Snapshot { waits, ..shard(0) }];
-            let health = health(&Survey { shards: 1, snapshots, ..Survey::default() });
+            let health =
+                health(&BrokerSnapshot { shards: 1, snapshots, ..BrokerSnapshot::default() });
             assert_eq!((health.is_good, health.line().contains("orders-3")), (is_good, is_named));
         }
     }
@@ -756,15 +762,15 @@ mod tests {
         let mut snapshots = vec![Snapshot { failing, ..shard(0) }, shard(1)];
         assert_eq!(diagnose(2, snapshots.clone(), Default::default()).problems.len(), 1);
         let mut refusals = ringlog_metrics::refusals::Refusals::default();
-        refusals.note(0, Lack::CoordinatorMemory, Fault::Client, &"the group huge");
-        snapshots[1].shortages = refusals.figures(0);
+        refusals.note(0, ExhaustedResource::CoordinatorMemory, Fault::Client, &"the group huge");
+        snapshots[1].shortages = refusals.metrics(0);
         let Findings { problems, warnings } = diagnose(2, snapshots, Default::default());
         assert!(problems.is_empty() && warnings[0].contains("the group huge"));
     }
 
     #[test]
     fn the_words_of_the_buckets_server_are_left_out() {
-        let mut survey = Survey::default();
+        let mut survey = BrokerSnapshot::default();
         let problem = r#"It failed (403: Denied (message: "arn (a) is old")). Check it."#;
         survey.status.backups.entry(0).or_default().problem = Some(problem.into());
         assert_eq!(health(&survey).body["reasons"], json!(["It failed (403: Denied). Check it."]));
@@ -772,7 +778,7 @@ mod tests {
 
     #[test]
     fn a_recovery_is_healthy_but_not_ready_and_shows_its_progress() {
-        let mut survey = Survey::default();
+        let mut survey = BrokerSnapshot::default();
         survey.status.opening = OpeningProgress { logs: 9, logs_done: 2, bytes_read: 1234 };
         let health = health(&survey);
         let ready = ready(&survey);
@@ -784,7 +790,8 @@ mod tests {
 
     #[test]
     fn a_broker_that_cannot_start_without_a_controller_says_so() {
-        let health = health(&Survey { status: without_controller(), ..Survey::default() });
+        let health =
+            health(&BrokerSnapshot { status: without_controller(), ..BrokerSnapshot::default() });
         assert!(!health.is_good);
         assert!(health.line().contains("(last tried host:9093: refused)"), "{health:?}");
     }
@@ -793,17 +800,21 @@ mod tests {
     fn a_broker_that_has_served_stays_ready_while_no_controller_can_unfence_it() {
         let snapshots = vec![shard(0), fenced()];
         let status = without_controller();
-        let survey = Survey { shards: 2, snapshots, status, was_ready: true };
+        let survey = BrokerSnapshot { shards: 2, snapshots, status, was_ready: true };
         assert!(ready(&survey).is_good);
-        assert!(!ready(&Survey { was_ready: false, ..survey.clone() }).is_good);
-        assert!(!ready(&Survey { status: ProcessStatus::default(), ..survey }).is_good);
+        assert!(!ready(&BrokerSnapshot { was_ready: false, ..survey.clone() }).is_good);
+        assert!(!ready(&BrokerSnapshot { status: ProcessStatus::default(), ..survey }).is_good);
     }
 
     #[test]
     fn a_node_with_a_new_address_is_healthy_but_holds_up_a_rolling_restart() {
         let address = NewAddress { ip: [10, 0, 0, 7].into(), known_at: ringlog_client::now() };
         let verdicts = |snapshot| {
-            let mut survey = Survey { shards: 1, snapshots: vec![snapshot], ..Survey::default() };
+            let mut survey = BrokerSnapshot {
+                shards: 1,
+                snapshots: vec![snapshot],
+                ..BrokerSnapshot::default()
+            };
             survey.status.new_address = Some(address);
             [health, ready, caught_up].map(|probe| probe(&survey).is_good)
         };

@@ -33,7 +33,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use app::Console;
-use health::Survey;
+use health::BrokerSnapshot;
 use ringlog_config::{Config, ConsoleAccess, HTTPS_LISTENER, HttpListen};
 use ringlog_metrics::clocks::Clocks;
 use ringlog_metrics::status::SharedStatus;
@@ -103,14 +103,14 @@ pub fn start(
 pub fn begin_survey(
     remote: &Remote<Query>,
     status: Arc<SharedStatus>,
-) -> impl FnOnce() -> Survey + use<> {
+) -> impl FnOnce() -> BrokerSnapshot + use<> {
     let detail = Detail::All { partitions_max: 0 };
     let shards = remote.shards();
     let answers = shards::request_snapshots(remote, detail);
     move || {
         let snapshots = answers.try_iter().collect();
         let status = status.lock().clone();
-        Survey { shards, snapshots, status, was_ready: false }
+        BrokerSnapshot { shards, snapshots, status, was_ready: false }
     }
 }
 

@@ -22,7 +22,7 @@ use ringlog_shard::{Remote, ShardId, process};
 use tokio::sync::oneshot;
 
 use crate::health;
-use crate::health::{Survey, Verdict};
+use crate::health::{BrokerSnapshot, Verdict};
 use crate::lag::GroupMetrics;
 use crate::reply::{JSON, Reply, reply};
 
@@ -115,7 +115,7 @@ pub(crate) struct Shards {
     node_id: i32,
     started_seconds: f64,
     page: Option<Cached<Bytes>>,
-    survey: Option<Cached<Survey>>,
+    survey: Option<Cached<BrokerSnapshot>>,
     was_ready: bool,
     has_caught_up: bool,
     recent: Recent,
@@ -206,7 +206,7 @@ impl Shards {
         self.remote.get().map_or(0, Remote::shards)
     }
 
-    fn fresh_survey(&mut self) -> &Survey {
+    fn fresh_survey(&mut self) -> &BrokerSnapshot {
         let shards = self.shards();
         let cached = self.survey.take().filter(|it| self.is_fresh(it) && it.value.shards == shards);
         let cached = cached.unwrap_or_else(|| {
@@ -216,12 +216,12 @@ impl Shards {
         &self.survey.insert(cached).value
     }
 
-    fn take_survey(&self, detail: Detail) -> Survey {
+    fn take_survey(&self, detail: Detail) -> BrokerSnapshot {
         let shards = self.shards();
         let snapshots = self.ask(detail);
         let mut status = self.status.lock().clone();
         status.expire_new_address((self.clocks.now)());
-        Survey { shards, snapshots, status, was_ready: self.was_ready }
+        BrokerSnapshot { shards, snapshots, status, was_ready: self.was_ready }
     }
 
     /// Collects the snapshots of the shards that answer in time, sorted by shard.

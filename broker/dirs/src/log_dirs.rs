@@ -14,7 +14,7 @@ use ringlog_metadata::cluster::balance::FREE_SHARE_MIN;
 use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_metadata::cluster::throttle::Throttle;
 use ringlog_metadata::topic_config::ConfigSources;
-use ringlog_metrics::snapshot::LogDirFigures;
+use ringlog_metrics::snapshot::LogDirMetrics;
 use ringlog_partition::datadir::assignments::{Candidate, DirAssignments};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
@@ -90,7 +90,7 @@ pub struct Visit {
 impl LogDir {
     /// The bytes that the volume can take until only `free_share` of it is free.
     pub fn room(&self, free_share: f64) -> u64 {
-        let space = self.space.figures();
+        let space = self.space.metrics();
         space.free_bytes.saturating_sub((free_share * space.total_bytes as f64) as u64)
     }
 
@@ -217,20 +217,20 @@ impl LogDirs {
     }
 
     /// The state of each directory, for `/metrics`, `/health` and the console.
-    pub fn figures(&self) -> Vec<LogDirFigures> {
+    pub fn metrics(&self) -> Vec<LogDirMetrics> {
         let assignments = self.assignments();
-        let open = DirIndex::enumerate(&self.open).map(|(at, dir)| LogDirFigures {
+        let open = DirIndex::enumerate(&self.open).map(|(at, dir)| LogDirMetrics {
             path: dir.path.clone(),
             problem: dir.is_down().then(|| DOWN.into()),
             replicas: assignments.count(at),
             is_saturated: dir.condition.load.is_saturated(),
             window_bytes: dir.condition.load.window_bytes(),
-            space: dir.space.figures(),
+            space: dir.space.metrics(),
         });
-        let absent = self.absent.iter().map(|AbsentDir { path, problem }| LogDirFigures {
+        let absent = self.absent.iter().map(|AbsentDir { path, problem }| LogDirMetrics {
             path: path.clone(),
             problem: Some(problem.clone()),
-            ..LogDirFigures::default()
+            ..LogDirMetrics::default()
         });
         open.chain(absent).collect()
     }

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use ringlog_metrics::snapshot::SpaceFigures;
+use ringlog_metrics::snapshot::SpaceMetrics;
 use ringlog_partition::datadir::{RESERVE, SPARE};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::space::Usage;
@@ -71,8 +71,8 @@ impl DiskSpace {
     }
 
     /// The state for `/metrics` and `/health`.
-    pub fn figures(&self) -> SpaceFigures {
-        SpaceFigures {
+    pub fn metrics(&self) -> SpaceMetrics {
+        SpaceMetrics {
             is_full: self.is_full(),
             free_bytes: self.free.load(Relaxed),
             total_bytes: self.total.load(Relaxed),

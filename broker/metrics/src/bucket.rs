@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ringlog_partition::tier::bucket::{Answer, BucketError, Request, Response};
 
-use crate::status::{BucketFigures, BucketStatus};
+use crate::status::{BucketMetrics, BucketStatus};
 use crate::text::{Kind, Text};
 
 /// The kinds of request, as labels.
@@ -54,8 +54,8 @@ impl BucketTraffic {
     }
 
     /// The present counts.
-    pub fn figures(&self) -> BucketFigures {
-        BucketFigures {
+    pub fn metrics(&self) -> BucketMetrics {
+        BucketMetrics {
             requests: self.requests.each_ref().map(|counter| counter.load(Relaxed)),
             errors: self.errors.each_ref().map(|counter| counter.load(Relaxed)),
             sent_bytes: self.sent_bytes.load(Relaxed),

@@ -236,9 +236,9 @@ pub struct Counters {
     /// Counts of log failures and corrupt reads.
     pub faults: LogFaults,
     /// The replication metrics.
-    pub replication: crate::replication::ReplicationFigures,
+    pub replication: crate::replication::ReplicationMetrics,
     /// The metrics of tiered replicas.
-    pub tier: crate::tier::TierFigures,
+    pub tier: crate::tier::TierMetrics,
     /// The share coordinators, and the calls to them.
     pub share_state: crate::share_state::ShareStateCounters,
     /// The panics that were contained.

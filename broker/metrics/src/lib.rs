@@ -55,4 +55,4 @@ pub mod waits;
 pub use counters::{Closed, Counters, DiskBegun, DiskKindOf, Refused, TopicCounters};
 pub use histogram::Histogram;
 pub use query::Query;
-pub use snapshot::{Detail, PartitionFigures, Snapshot, TopicFigures, Totals};
+pub use snapshot::{Detail, PartitionMetrics, Snapshot, TopicMetrics, Totals};

@@ -1,10 +1,10 @@
 //! The metrics of the log directories and their volumes.
 
-use crate::snapshot::LogDirFigures;
+use crate::snapshot::LogDirMetrics;
 use crate::text::{Kind, Text};
 
 /// A gauge's name, its help text, and its value for a directory.
-type Gauge = (&'static str, &'static str, fn(&LogDirFigures) -> u64);
+type Gauge = (&'static str, &'static str, fn(&LogDirMetrics) -> u64);
 
 /// What the log and `/health` say about a directory whose volume is saturated.
 pub fn saturation_warning(path: &str) -> String {
@@ -43,7 +43,7 @@ const OF_EACH: [Gauge; 7] = [
 ];
 
 /// Writes the figures of each directory, and those of the one that is closest to being full.
-pub(crate) fn write(text: &mut Text, dirs: &[LogDirFigures]) {
+pub(crate) fn write(text: &mut Text, dirs: &[LogDirMetrics]) {
     for (name, help, value) in OF_EACH {
         text.family(name, Kind::Gauge, help);
         for dir in dirs {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI8, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlog_metadata::TopicPartition;
-use ringlog_metadata::cluster::fitness::Fitness;
+use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_storage::{DiskError, DiskErrorKind, Failure, OpenError};
 use ringlog_wire::Uuid;
 
@@ -112,7 +112,7 @@ impl Cause {
 #[derive(Debug, Default)]
 pub struct Offline {
     partitions: Mutex<BTreeMap<TopicPartition, Cause>>,
-    fitness: AtomicI8,
+    write_health: AtomicI8,
 }
 
 impl Offline {
@@ -135,13 +135,13 @@ impl Offline {
     }
 
     /// Whether the broker as a whole can write.
-    pub fn fitness(&self) -> Fitness {
-        Fitness::of_code(self.fitness.load(Ordering::Relaxed))
+    pub fn write_health(&self) -> WriteHealth {
+        WriteHealth::of_code(self.write_health.load(Ordering::Relaxed))
     }
 
     /// Records the membership thread's judgement of that.
-    pub fn set_fitness(&self, fitness: Fitness) {
-        self.fitness.store(fitness as i8, Ordering::Relaxed);
+    pub fn set_write_health(&self, write_health: WriteHealth) {
+        self.write_health.store(write_health as i8, Ordering::Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Cause>> {

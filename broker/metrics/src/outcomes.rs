@@ -10,7 +10,7 @@ use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{self, Api};
 
-use crate::refusals::Lack;
+use crate::refusals::ExhaustedResource;
 
 /// A request is late once it has waited this much longer than it asked for. Shards look once a
 /// second, so they also see the requests of a client that gives up after 5 s.
@@ -30,16 +30,16 @@ pub enum Symptom {
 }
 
 impl Symptom {
-    /// Whether this is also what a client gets that is refused for `lack`. Only the refusal can
+    /// Whether this is also what a client gets that is refused for `resource`. Only the refusal can
     /// tell whose fault that is.
-    pub fn may_come_from(self, lack: Lack) -> bool {
+    pub fn may_come_from(self, resource: ExhaustedResource) -> bool {
         use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotEnoughReplicas};
         match self {
             // A producer gets the second code if its transaction cannot grow.
             Symptom::Error(CoordinatorNotAvailable | NotEnoughReplicas) => {
-                lack == Lack::CoordinatorMemory
+                resource == ExhaustedResource::CoordinatorMemory
             }
-            Symptom::Error(CoordinatorLoadInProgress) => lack == Lack::CallMemory,
+            Symptom::Error(CoordinatorLoadInProgress) => resource == ExhaustedResource::CallMemory,
             Symptom::Error(_) | Symptom::Late => false,
         }
     }

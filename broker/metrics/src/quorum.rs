@@ -32,7 +32,7 @@ impl LinkTraffic {
 
 /// The figures of a controller that only the metrics need. Counters run from its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QuorumFigures {
+pub struct QuorumMetrics {
     /// Kafka's word for the node's role, such as `follower`.
     pub state: &'static str,
     /// The node that has this one's vote in the present epoch.
@@ -61,10 +61,10 @@ struct TimedAppend {
     at_ms: i64,
 }
 
-/// Collects the [`QuorumFigures`] on the controller's thread.
+/// Collects the [`QuorumMetrics`] on the controller's thread.
 pub struct Meter {
     /// What has been measured so far.
-    pub figures: QuorumFigures,
+    pub metrics: QuorumMetrics,
     end_offset: Option<i64>,
     timed: Option<TimedAppend>,
     /// The position of the metadata at which the partitions were counted.
@@ -81,7 +81,7 @@ impl Meter {
     /// A meter that has seen nothing yet.
     pub fn new() -> Meter {
         Meter {
-            figures: QuorumFigures::default(),
+            metrics: QuorumMetrics::default(),
             end_offset: None,
             timed: None,
             counted_at: Position::START,
@@ -90,7 +90,7 @@ impl Meter {
 
     /// Looks at the quorum. Call it in every turn.
     pub fn observe(&mut self, now_ms: i64, quorum: &Quorum) {
-        let it = &mut self.figures;
+        let it = &mut self.metrics;
         let end = quorum.log().end_offset();
         it.state = quorum.state_name();
         it.voted = quorum.voted();
@@ -118,15 +118,15 @@ impl Meter {
         if self.counted_at != image.applied {
             self.counted_at = image.applied;
             let all = || image.topics.values().flat_map(|topic| topic.partitions.values());
-            self.figures.offline_partitions = all().filter(|it| it.leader == NO_LEADER).count();
-            self.figures.imbalanced_partitions =
+            self.metrics.offline_partitions = all().filter(|it| it.leader == NO_LEADER).count();
+            self.metrics.imbalanced_partitions =
                 all().filter(|it| it.replicas.first() != Some(&it.leader)).count();
         }
     }
 }
 
 #[rustfmt::skip]
-const ROWS: [Row<QuorumFigures>; 7] = [
+const ROWS: [Row<QuorumMetrics>; 7] = [
     ("kafka_controller_kafkacontroller_offlinepartitionscount", Kind::Gauge,
      "Partitions that have no leader.", |it| it.offline_partitions as u64),
     ("kafka_controller_kafkacontroller_preferredreplicaimbalancecount", Kind::Gauge,
@@ -144,7 +144,7 @@ const ROWS: [Row<QuorumFigures>; 7] = [
      "The bytes of the responses to those requests.", |it| it.traffic.bytes_in),
 ];
 
-pub(crate) fn report(text: &mut Text, it: &QuorumFigures, leader: Option<i32>) {
+pub(crate) fn report(text: &mut Text, it: &QuorumMetrics, leader: Option<i32>) {
     text.sums(&ROWS, std::slice::from_ref(it));
     let help = "Always 1. The label tells this controller's role in the quorum.";
     text.family("kafka_server_raftmetrics_current_state", Kind::Gauge, help);

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use ringlog_wire::api;
 
 use super::{Histogram, Snapshot, connections};
-use crate::quorum::QuorumFigures;
-use crate::snapshot::ListenerFigures;
+use crate::quorum::QuorumMetrics;
+use crate::snapshot::ListenerMetrics;
 use crate::status::ProcessStatus;
 use crate::text::{Kind, Text};
 
@@ -31,13 +31,13 @@ const QUANTILES: [(&str, f64); 6] = [
 #[derive(Clone, Default)]
 struct Sample {
     latencies: BTreeMap<&'static str, Histogram>,
-    listeners: BTreeMap<String, ListenerFigures>,
-    quorum: Option<QuorumFigures>,
+    listeners: BTreeMap<String, ListenerMetrics>,
+    quorum: Option<QuorumMetrics>,
 }
 
 impl Sample {
     fn of(snapshots: &[Snapshot], status: &ProcessStatus) -> Sample {
-        let shards = || snapshots.iter().filter_map(|shard| shard.figures.as_deref());
+        let shards = || snapshots.iter().filter_map(|shard| shard.metrics.as_deref());
         let mut latencies = BTreeMap::new();
         for api in api::API_LIST {
             let mut sum = Histogram::default();
@@ -46,7 +46,7 @@ impl Sample {
             }
             latencies.extend((sum.count() > 0).then_some((api.name, sum)));
         }
-        let quorum = status.controller.as_ref().map(|it| it.figures);
+        let quorum = status.controller.as_ref().map(|it| it.metrics);
         Sample { latencies, listeners: connections::by_listener(shards()), quorum }
     }
 }
@@ -100,11 +100,11 @@ fn latencies(text: &mut Text, now: &Sample, before: &Sample) {
 }
 
 fn listeners(text: &mut Text, now: &Sample, before: &Sample, rate: impl Fn(u64, u64) -> f64) {
-    let mut family = |name, help, count: fn(&ListenerFigures) -> u64| {
+    let mut family = |name, help, count: fn(&ListenerMetrics) -> u64| {
         text.family(name, Kind::Gauge, help);
-        for (listener, figures) in &now.listeners {
+        for (listener, metrics) in &now.listeners {
             let earlier = before.listeners.get(listener).map_or(0, count);
-            text.sample(&[("listener", listener)], rate(count(figures), earlier));
+            text.sample(&[("listener", listener)], rate(count(metrics), earlier));
         }
     };
     let help = "Connections that were accepted recently, per second.";
@@ -115,8 +115,8 @@ fn listeners(text: &mut Text, now: &Sample, before: &Sample, rate: impl Fn(u64, 
 
 fn metadata_log(
     text: &mut Text,
-    now: QuorumFigures,
-    before: QuorumFigures,
+    now: QuorumMetrics,
+    before: QuorumMetrics,
     rate: impl Fn(u64, u64) -> f64,
 ) {
     let help = "Metadata records that this node has recently appended as the leader, per second.";

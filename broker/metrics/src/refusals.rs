@@ -18,7 +18,7 @@ const WHOM_CHARS_MAX: usize = 400;
 
 /// A resource that can run out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lack {
+pub enum ExhaustedResource {
     /// Connections within `max.connections`.
     Connections,
     /// Connections within `max.connections.per.ip`.
@@ -61,157 +61,157 @@ pub enum Lack {
     FixedLimit,
 }
 
-/// How operators are told of a [`Lack`].
-pub struct Words {
+/// How operators are told of a [`ExhaustedResource`].
+pub struct ShortageDescription {
     /// The label in the metrics.
     pub label: &'static str,
     /// What follows "The node lacks".
-    pub resource: &'static str,
+    pub name: &'static str,
     /// What the operator can do, in whole sentences.
     pub remedy: &'static str,
 }
 
-impl Lack {
+impl ExhaustedResource {
     /// Every resource. Their counters exist from the start, so that an alert sees the first rise.
-    pub const ALL: &[Lack] = &[
-        Lack::Connections,
-        Lack::AddressConnections,
-        Lack::ConnectionRate,
-        Lack::Descriptors,
-        Lack::DiskSpace,
-        Lack::ControllerConnections,
-        Lack::ControllerMemory,
-        Lack::ControllerQueue,
-        Lack::ProducerMemory,
-        Lack::RefusedBatches,
-        Lack::CoordinatorMemory,
-        Lack::SessionMemory,
-        Lack::RequestMemory,
-        Lack::CallMemory,
-        Lack::ResponseMemory,
-        Lack::BatchMemory,
-        Lack::DiskTime,
-        Lack::ShareSessions,
-        Lack::Transactions,
-        Lack::FixedLimit,
+    pub const ALL: &[ExhaustedResource] = &[
+        ExhaustedResource::Connections,
+        ExhaustedResource::AddressConnections,
+        ExhaustedResource::ConnectionRate,
+        ExhaustedResource::Descriptors,
+        ExhaustedResource::DiskSpace,
+        ExhaustedResource::ControllerConnections,
+        ExhaustedResource::ControllerMemory,
+        ExhaustedResource::ControllerQueue,
+        ExhaustedResource::ProducerMemory,
+        ExhaustedResource::RefusedBatches,
+        ExhaustedResource::CoordinatorMemory,
+        ExhaustedResource::SessionMemory,
+        ExhaustedResource::RequestMemory,
+        ExhaustedResource::CallMemory,
+        ExhaustedResource::ResponseMemory,
+        ExhaustedResource::BatchMemory,
+        ExhaustedResource::DiskTime,
+        ExhaustedResource::ShareSessions,
+        ExhaustedResource::Transactions,
+        ExhaustedResource::FixedLimit,
     ];
 
     /// The name of the resource, and the remedy.
-    pub fn words(self) -> Words {
+    pub fn description(self) -> ShortageDescription {
         match self {
-            Lack::Connections => Words {
+            ExhaustedResource::Connections => ShortageDescription {
                 label: "connections",
-                resource: "a free connection",
+                name: "a free connection",
                 remedy: "Raise max.connections, or limit the largest client with \
                          max.connections.per.ip.",
             },
-            Lack::AddressConnections => Words {
+            ExhaustedResource::AddressConnections => ShortageDescription {
                 label: "address_connections",
-                resource: "a connection within max.connections.per.ip",
+                name: "a connection within max.connections.per.ip",
                 remedy: "Check whether the client leaks connections, or give its address a higher \
                          limit in max.connections.per.ip.overrides.",
             },
-            Lack::ConnectionRate => Words {
+            ExhaustedResource::ConnectionRate => ShortageDescription {
                 label: "connection_rate",
-                resource: "room in the rate of new connections",
+                name: "room in the rate of new connections",
                 remedy: "Make clients keep their connections, or raise \
                          max.connection.creation.rate or the address's quota \
                          connection_creation_rate.",
             },
-            Lack::Descriptors => Words {
+            ExhaustedResource::Descriptors => ShortageDescription {
                 label: "descriptors",
-                resource: "file descriptors",
+                name: "file descriptors",
                 remedy: "Allow 3 for each partition and 1 for each connection: raise the limit of \
                          open files (ulimit -n).",
             },
-            Lack::DiskSpace => Words {
+            ExhaustedResource::DiskSpace => ShortageDescription {
                 label: "disk_space",
-                resource: "disk space",
+                name: "disk space",
                 remedy: "Enlarge the volume, lower the retention of large topics, or delete \
                          topics.",
             },
-            Lack::ControllerConnections => Words {
+            ExhaustedResource::ControllerConnections => ShortageDescription {
                 label: "controller_connections",
-                resource: "a free connection to its controller",
+                name: "a free connection to its controller",
                 remedy: "Point the client at a broker, or raise max.connections, \
                          max.connections.per.ip or the limit of open files.",
             },
-            Lack::ControllerMemory => Words {
+            ExhaustedResource::ControllerMemory => ShortageDescription {
                 label: "controller_memory",
-                resource: "memory at its controller's listener",
+                name: "memory at its controller's listener",
                 remedy: "Point the client at a broker, or raise --memory.",
             },
-            Lack::ControllerQueue => Words {
+            ExhaustedResource::ControllerQueue => ShortageDescription {
                 label: "controller_queue",
-                resource: "room in its queue to the controller",
+                name: "room in its queue to the controller",
                 remedy: "Send fewer administrative requests at a time, and check the controller's \
                          disk.",
             },
-            Lack::ProducerMemory => Words {
+            ExhaustedResource::ProducerMemory => ShortageDescription {
                 label: "producer_memory",
-                resource: "producer memory",
+                name: "producer memory",
                 remedy: "It forgets those that have been idle longest, and would append their \
                          retries twice. Make applications keep their producers, or raise \
                          --memory.",
             },
-            Lack::RefusedBatches => Words {
+            ExhaustedResource::RefusedBatches => ShortageDescription {
                 label: "refused_batches",
-                resource: "room to remember refused batches",
+                name: "room to remember refused batches",
                 remedy: "It forgets the oldest, which later batches could then overtake. Check for \
                          a full disk, for missing replicas, and for a client that keeps writing to \
                          the wrong broker or to unknown partitions.",
             },
-            Lack::CoordinatorMemory => Words {
+            ExhaustedResource::CoordinatorMemory => ShortageDescription {
                 label: "coordinator_memory",
-                resource: "coordinator memory",
+                name: "coordinator memory",
                 remedy: "Raise --memory, delete unused groups, or lower offsets.retention.minutes \
                          or transactional.id.expiration.ms.",
             },
-            Lack::SessionMemory => Words {
+            ExhaustedResource::SessionMemory => ShortageDescription {
                 label: "session_memory",
-                resource: "session memory",
+                name: "session memory",
                 remedy: "Raise --memory, or spread the consumers over more brokers.",
             },
-            Lack::RequestMemory => Words {
+            ExhaustedResource::RequestMemory => ShortageDescription {
                 label: "request_memory",
-                resource: "memory to receive requests",
+                name: "memory to receive requests",
                 remedy: "Check why the client sends slowly, make its requests smaller, or raise \
                          --memory.",
             },
-            Lack::CallMemory => Words {
+            ExhaustedResource::CallMemory => ShortageDescription {
                 label: "call_memory",
-                resource: "memory to work on requests",
+                name: "memory to work on requests",
                 remedy: "Send fewer large requests at a time, or raise --memory.",
             },
-            Lack::BatchMemory => Words {
+            ExhaustedResource::BatchMemory => ShortageDescription {
                 label: "batch_memory",
-                resource: "memory to queue batches that are slow to check",
+                name: "memory to queue batches that are slow to check",
                 remedy: "Set the topic's compression.type to producer, or raise --memory.",
             },
-            Lack::ShareSessions => Words {
+            ExhaustedResource::ShareSessions => ShortageDescription {
                 label: "share_sessions",
-                resource: "a free share session",
+                name: "a free share session",
                 remedy: "Raise group.share.max.share.sessions, or run fewer share consumers.",
             },
-            Lack::Transactions => Words {
+            ExhaustedResource::Transactions => ShortageDescription {
                 label: "transactions",
-                resource: "room in a partition",
+                name: "room in a partition",
                 remedy: "Check the transaction coordinators, and look for clients that leave \
                          thousands of transactions open.",
             },
-            Lack::FixedLimit => Words {
+            ExhaustedResource::FixedLimit => ShortageDescription {
                 label: "fixed_limit",
-                resource: "room within a fixed limit",
+                name: "room within a fixed limit",
                 remedy: "Look at the client's error, and at the documentation's page on limits.",
             },
-            Lack::DiskTime => Words {
+            ExhaustedResource::DiskTime => ShortageDescription {
                 label: "disk_time",
-                resource: "a disk that takes batches within a minute",
+                name: "a disk that takes batches within a minute",
                 remedy: "Check whether the disk is slow or hangs.",
             },
-            Lack::ResponseMemory => Words {
+            ExhaustedResource::ResponseMemory => ShortageDescription {
                 label: "response_memory",
-                resource: "memory to keep unread responses",
+                name: "memory to keep unread responses",
                 remedy: "Check why the client does not read its responses, or raise --memory.",
             },
         }
@@ -239,9 +239,9 @@ impl Fault {
 
 /// One thread's refusals of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RefusalFigures {
+pub struct RefusalMetrics {
     /// What was lacking.
-    pub lack: Lack,
+    pub resource: ExhaustedResource,
     /// Who has to act.
     pub fault: Fault,
     /// The refusals since the start.
@@ -261,45 +261,56 @@ struct Entry {
 
 /// The refusals of one thread. Times are milliseconds of its steady clock.
 #[derive(Debug, Default)]
-pub struct Refusals(BTreeMap<(Lack, Fault), Entry>);
+pub struct Refusals(BTreeMap<(ExhaustedResource, Fault), Entry>);
 
 impl Refusals {
     /// Counts that `whom` was refused, and logs it unless a similar line is recent.
-    pub fn note(&mut self, now_ms: i64, lack: Lack, fault: Fault, whom: &dyn Display) {
-        let entry = self.0.entry((lack, fault)).or_default();
+    pub fn note(
+        &mut self,
+        now_ms: i64,
+        resource: ExhaustedResource,
+        fault: Fault,
+        whom: &dyn Display,
+    ) {
+        let entry = self.0.entry((resource, fault)).or_default();
         entry.count += 1;
         if entry.named_ms.is_some_and(|at| now_ms < at + NAME_INTERVAL_MS) {
             return;
         }
         entry.named_ms = Some(now_ms);
-        entry.message = message(lack, fault, &whom.to_string());
+        entry.message = message(resource, fault, &whom.to_string());
         if entry.logged_ms.is_none_or(|at| now_ms >= at + LOG_INTERVAL_MS) {
             entry.logged_ms = Some(now_ms);
-            tracing::warn!(resource = lack.words().label, total = entry.count, "{}", entry.message);
+            tracing::warn!(
+                resource = resource.description().label,
+                total = entry.count,
+                "{}",
+                entry.message
+            );
         }
     }
 
     /// One entry for each kind of refusal that has happened.
-    pub fn figures(&self, now_ms: i64) -> Vec<RefusalFigures> {
-        let figures = self.0.iter().map(|(&(lack, fault), entry)| {
+    pub fn metrics(&self, now_ms: i64) -> Vec<RefusalMetrics> {
+        let metrics = self.0.iter().map(|(&(resource, fault), entry)| {
             let is_recent = entry.named_ms.is_some_and(|at| now_ms < at + RECENT_MS);
             let recent = is_recent.then(|| entry.message.clone());
-            RefusalFigures { lack, fault, count: entry.count, recent }
+            RefusalMetrics { resource, fault, count: entry.count, recent }
         });
-        figures.collect()
+        metrics.collect()
     }
 }
 
-fn message(lack: Lack, fault: Fault, whom: &str) -> String {
-    let Words { resource, remedy, .. } = lack.words();
+fn message(resource: ExhaustedResource, fault: Fault, whom: &str) -> String {
+    let ShortageDescription { name, remedy, .. } = resource.description();
     let whom: String = whom.chars().filter(|it| !it.is_control()).take(WHOM_CHARS_MAX).collect();
     match fault {
-        _ if lack == Lack::FixedLimit => {
-            format!("The node has refused {whom}. It may lack {resource}. {remedy}")
+        _ if resource == ExhaustedResource::FixedLimit => {
+            format!("The node has refused {whom}. It may lack {name}. {remedy}")
         }
-        Fault::Broker => format!("The node lacks {resource} for {whom}. {remedy}"),
+        Fault::Broker => format!("The node lacks {name} for {whom}. {remedy}"),
         Fault::Client => {
-            format!("The node lacks {resource} for {whom}, but serves others. {remedy}")
+            format!("The node lacks {name} for {whom}, but serves others. {remedy}")
         }
     }
 }
@@ -312,17 +323,18 @@ mod tests {
     fn a_refusal_is_shown_for_a_while_and_counted_for_good() {
         let mut refusals = Refusals::default();
         for now_ms in 0..=5000 {
-            refusals.note(now_ms, Lack::Connections, Fault::Broker, &now_ms);
+            refusals.note(now_ms, ExhaustedResource::Connections, Fault::Broker, &now_ms);
         }
-        assert!(refusals.figures(6000)[0].recent.as_ref().unwrap().contains("for 5000. Raise"));
-        let later = refusals.figures(5000 + RECENT_MS).remove(0);
+        assert!(refusals.metrics(6000)[0].recent.as_ref().unwrap().contains("for 5000. Raise"));
+        let later = refusals.metrics(5000 + RECENT_MS).remove(0);
         assert_eq!(later.count, 5001);
         assert_eq!(later.recent, None);
     }
 
     #[test]
     fn a_clients_id_cannot_forge_or_flood_the_log() {
-        let text = message(Lack::CoordinatorMemory, Fault::Client, &"a\nERROR".repeat(5000));
+        let text =
+            message(ExhaustedResource::CoordinatorMemory, Fault::Client, &"a\nERROR".repeat(5000));
         assert!(text.len() < 1000 && !text.contains('\n'), "{text}");
     }
 }

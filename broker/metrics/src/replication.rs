@@ -3,12 +3,12 @@
 use ringlog_partition::replica::Partition;
 use ringlog_storage::Memory;
 
-use crate::snapshot::{PartitionFigures, ReplicaCounts};
+use crate::snapshot::{PartitionMetrics, ReplicaCounts};
 use crate::text::{Kind, Row, Text};
 
 /// One shard's figures. The counters run all the time; the gauges are filled for a snapshot.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ReplicationFigures {
+pub struct ReplicationMetrics {
     /// Bytes of records fetched from leaders.
     pub bytes_in: u64,
     /// Bytes of records sent to followers.
@@ -43,7 +43,7 @@ pub struct ReplicationFigures {
     lag_max: u64,
 }
 
-impl ReplicationFigures {
+impl ReplicationMetrics {
     /// Adds an open replica to the gauges.
     pub fn add<M: Memory>(&mut self, partition: &Partition<M>) {
         self.leaders += u64::from(partition.is_leader());
@@ -82,7 +82,7 @@ const OF_PARTITIONS: [Row<ReplicaCounts>; 4] = [
 ];
 
 /// Writes the metrics of these replicas.
-pub(crate) fn report_each(text: &mut Text, partitions: &[&PartitionFigures]) {
+pub(crate) fn report_each(text: &mut Text, partitions: &[&PartitionMetrics]) {
     for (name, kind, help, figure) in OF_PARTITIONS {
         text.family(name, kind, help);
         for it in partitions {
@@ -94,7 +94,7 @@ pub(crate) fn report_each(text: &mut Text, partitions: &[&PartitionFigures]) {
 
 /// The metrics that are sums over the shards.
 #[rustfmt::skip]
-const SUMS: [Row<ReplicationFigures>; 17] = [
+const SUMS: [Row<ReplicationMetrics>; 17] = [
     ("kafka_server_replicamanager_leadercount", Kind::Gauge,
      "Partitions led here.", |it| it.leaders),
     ("kafka_server_replicamanager_underreplicatedpartitions", Kind::Gauge,
@@ -135,7 +135,7 @@ const SUMS: [Row<ReplicationFigures>; 17] = [
 ];
 
 /// Writes the figures of all shards.
-pub(crate) fn report(text: &mut Text, shards: &[ReplicationFigures]) {
+pub(crate) fn report(text: &mut Text, shards: &[ReplicationMetrics]) {
     text.sums(&SUMS, shards);
     let help = "The most records by which a follower here is behind its leader's high watermark.";
     let lag = shards.iter().map(|it| it.lag_max).max().unwrap_or(0);

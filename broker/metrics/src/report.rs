@@ -15,8 +15,8 @@ use ringlog_wire::error::ErrorCode;
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
 use crate::counters::{ApiCounters, DiskCounters, TopicCounters};
 use crate::log_dirs;
-use crate::refusals::{Fault, Lack};
-use crate::snapshot::{Figures, PartitionFigures, shortages};
+use crate::refusals::{ExhaustedResource, Fault};
+use crate::snapshot::{PartitionMetrics, ShardMetrics, shortages};
 use crate::status::{ControllerStatus, Findings, ProcessStatus};
 use crate::text::{Kind, Row, Text};
 use crate::waits::Wait;
@@ -51,8 +51,8 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     let shards: Vec<Shard<'_>> = snapshots
         .iter()
         .filter_map(|snapshot| {
-            let figures = snapshot.figures.as_deref()?;
-            Some(Shard { name: snapshot.shard.to_string(), figures })
+            let metrics = snapshot.metrics.as_deref()?;
+            Some(Shard { name: snapshot.shard.to_string(), metrics })
         })
         .collect();
     topics(&mut text, &shards);
@@ -67,17 +67,17 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     crate::registry::families(&mut text, &info.status.registry);
     refusals(&mut text, snapshots, &info.status);
     hanging_transactions(&mut text, snapshots);
-    let tier_reads: Vec<_> = shards.iter().map(|shard| shard.figures.tier_reads).collect();
+    let tier_reads: Vec<_> = shards.iter().map(|shard| shard.metrics.tier_reads).collect();
     text.sums(&crate::tier_reads::SUMS, &tier_reads);
-    let shares: Vec<_> = shards.iter().map(|shard| shard.figures.shares).collect();
+    let shares: Vec<_> = shards.iter().map(|shard| shard.metrics.shares).collect();
     crate::shares::report(&mut text, &shares);
     quotas(&mut text, &shards);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);
-    let share_state = Vec::from_iter(shards.iter().map(|it| it.figures.share_state));
+    let share_state = Vec::from_iter(shards.iter().map(|it| it.metrics.share_state));
     text.sums(&crate::share_state::SUMS, &share_state);
-    crate::internal_errors::report(&mut text, shards.iter().map(|it| it.figures.internal_errors));
-    text.sums(&crate::tier::SUMS, &Vec::from_iter(shards.iter().map(|it| it.figures.tier)));
+    crate::internal_errors::report(&mut text, shards.iter().map(|it| it.metrics.internal_errors));
+    text.sums(&crate::tier::SUMS, &Vec::from_iter(shards.iter().map(|it| it.metrics.tier)));
     membership(&mut text, snapshots, &info.status);
     if let Some(controller) = &info.status.controller {
         quorum(&mut text, controller);
@@ -100,11 +100,11 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
 /// One shard's figures, and its number as a label.
 struct Shard<'a> {
     name: String,
-    figures: &'a Figures,
+    metrics: &'a ShardMetrics,
 }
 
-fn total(shards: &[Shard<'_>], figure: impl Fn(&Figures) -> u64) -> u64 {
-    shards.iter().map(|shard| figure(shard.figures)).sum()
+fn total(shards: &[Shard<'_>], figure: impl Fn(&ShardMetrics) -> u64) -> u64 {
+    shards.iter().map(|shard| figure(shard.metrics)).sum()
 }
 
 fn hanging_transactions(text: &mut Text, snapshots: &[Snapshot]) {
@@ -118,15 +118,17 @@ fn refusals(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
     let help = "Rights that this node's broker and controller have refused to clients.";
     let count = snapshots.iter().map(|shard| shard.refusals).sum::<u64>() + of_controller;
     text.counter("ringlog_authorization_refusals_total", help, count);
-    let all = Lack::ALL.iter().flat_map(|lack| [(*lack, Fault::Broker), (*lack, Fault::Client)]);
+    let all = ExhaustedResource::ALL
+        .iter()
+        .flat_map(|resource| [(*resource, Fault::Broker), (*resource, Fault::Client)]);
     let mut counts = BTreeMap::from_iter(all.map(|kind| (kind, 0)));
     for it in shortages(snapshots, status) {
-        *counts.entry((it.lack, it.fault)).or_default() += it.count;
+        *counts.entry((it.resource, it.fault)).or_default() += it.count;
     }
     let help = "Refusals for lack of a resource. The fault is the client's if others are served.";
     text.family("ringlog_refusals_total", Kind::Counter, help);
-    for ((lack, fault), count) in counts {
-        text.sample(&[("resource", lack.words().label), ("fault", fault.label())], count);
+    for ((resource, fault), count) in counts {
+        text.sample(&[("resource", resource.description().label), ("fault", fault.label())], count);
     }
 }
 
@@ -149,7 +151,7 @@ fn quorum(text: &mut Text, it: &ControllerStatus) {
     );
     let help = "Registered brokers that are fenced.";
     text.gauge("kafka_controller_kafkacontroller_fencedbrokercount", help, it.fenced_brokers);
-    crate::quorum::report(text, &it.figures, it.leader);
+    crate::quorum::report(text, &it.metrics, it.leader);
     let help = "Topics of the cluster.";
     text.gauge("kafka_controller_kafkacontroller_globaltopiccount", help, it.topics);
     let help = "Partitions of the cluster.";
@@ -216,7 +218,7 @@ fn membership(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
     text.gauge(
         "ringlog_cluster_broker_cannot_write",
         help,
-        u64::from(status.fitness.problem().is_some()),
+        u64::from(status.write_health.problem().is_some()),
     );
     let help = "1 while this node waits for DNS caches to learn its new IP address.";
     text.gauge("ringlog_cluster_address_is_new", help, u64::from(status.new_address.is_some()));
@@ -273,8 +275,8 @@ fn topics(text: &mut Text, shards: &[Shard<'_>]) {
     let mut all = TopicCounters::default();
     let mut by_name: BTreeMap<&str, TopicCounters> = BTreeMap::new();
     for shard in shards {
-        all.add(&shard.figures.gone);
-        for topic in &shard.figures.topics {
+        all.add(&shard.metrics.gone);
+        for topic in &shard.metrics.topics {
             all.add(&topic.counters);
             by_name.entry(&topic.name.name).or_default().add(&topic.counters);
         }
@@ -332,7 +334,7 @@ fn topics(text: &mut Text, shards: &[Shard<'_>]) {
 }
 
 fn cleaner(text: &mut Text, shards: &[Shard<'_>]) {
-    let rows: [Row<Figures>; 7] = [
+    let rows: [Row<ShardMetrics>; 7] = [
         (
             "ringlog_cleaner_rounds_total",
             Kind::Counter,
@@ -377,7 +379,7 @@ fn cleaner(text: &mut Text, shards: &[Shard<'_>]) {
         text.family(name, kind, help);
         text.sample(&[], total(shards, figure));
     }
-    let percent = shards.iter().map(|it| it.figures.cleanup.dirty_percent).max().unwrap_or(0);
+    let percent = shards.iter().map(|it| it.metrics.cleanup.dirty_percent).max().unwrap_or(0);
     let help = "Dirty share of the dirtiest log that is due for compaction.";
     text.gauge("kafka_log_logcleanermanager_max_dirty_percent", help, percent);
 }
@@ -386,7 +388,7 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
     let of_api = |key: i16| {
         let mut sum = ApiCounters::default();
         for shard in shards {
-            let Some(counters) = shard.figures.apis.get(key as usize) else { continue };
+            let Some(counters) = shard.metrics.apis.get(key as usize) else { continue };
             sum.latency.add(&counters.latency);
             for (into, from) in sum.requests.iter_mut().zip(&counters.requests) {
                 *into += from;
@@ -411,13 +413,13 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
         let count: u64 = counters.requests.iter().sum();
         text.sample(&[("request", api.name)], count);
         if api.key == api::fetch::API.key {
-            let of_followers = total(shards, |figures| figures.fetches.of_followers);
+            let of_followers = total(shards, |metrics| metrics.fetches.of_followers);
             text.sample(&[("request", "FetchConsumer")], count.saturating_sub(of_followers));
             text.sample(&[("request", "FetchFollower")], of_followers);
         }
     }
     let mut errors: BTreeMap<(i16, ErrorCode), u64> = BTreeMap::new();
-    for (key, count) in shards.iter().flat_map(|shard| &shard.figures.errors) {
+    for (key, count) in shards.iter().flat_map(|shard| &shard.metrics.errors) {
         *errors.entry(*key).or_default() += count;
     }
     text.family(
@@ -440,15 +442,15 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
     text.gauge(
         "ringlog_requests_waiting",
         "Requests whose answer waits for a disk, another shard or more records.",
-        total(shards, |figures| figures.requests_waiting as u64),
+        total(shards, |metrics| metrics.requests_waiting as u64),
     );
 }
 
 fn fetches(text: &mut Text, shards: &[Shard<'_>]) {
-    let sessions = total(shards, |figures| figures.fetches.sessions);
+    let sessions = total(shards, |metrics| metrics.fetches.sessions);
     let name = "kafka_server_fetchsessioncache_numincrementalfetchsessions";
     text.gauge(name, "Fetch sessions.", sessions);
-    let evictions = total(shards, |figures| figures.fetches.evictions);
+    let evictions = total(shards, |metrics| metrics.fetches.evictions);
     let name = "kafka_server_fetchsessioncache_incrementalfetchsessionevictionspersec";
     text.untyped(name, "Counts the fetch sessions that were evicted for others.", evictions);
     let help = "Always 0, because records are never converted to or from older formats.";
@@ -457,39 +459,39 @@ fn fetches(text: &mut Text, shards: &[Shard<'_>]) {
 }
 
 fn connections(text: &mut Text, shards: &[Shard<'_>]) {
-    let labelled = Vec::from_iter(shards.iter().map(|shard| (&*shard.name, shard.figures)));
+    let labelled = Vec::from_iter(shards.iter().map(|shard| (&*shard.name, shard.metrics)));
     crate::connections::report(text, &labelled);
-    let each: [Row<Figures>; 4] = [
+    let each: [Row<ShardMetrics>; 4] = [
         (
             "kafka_server_socketservermetrics_connection_creation_total",
             Kind::Counter,
             "Connections accepted.",
-            |figures| figures.connections.by_listener.iter().map(|(_, it)| it.opened).sum(),
+            |metrics| metrics.connections.by_listener.iter().map(|(_, it)| it.opened).sum(),
         ),
         (
             "kafka_server_socketservermetrics_connection_close_total",
             Kind::Counter,
             "Connections that have ended.",
-            |figures| figures.connections_closed.all,
+            |metrics| metrics.connections_closed.all,
         ),
         (
             "ringlog_connections_idle_closed_total",
             Kind::Counter,
             "Connections closed after being idle for connections.max.idle.ms.",
-            |figures| figures.connections_closed.idle,
+            |metrics| metrics.connections_closed.idle,
         ),
         (
             "ringlog_connections_stalled",
             Kind::Gauge,
             "Connections whose next request waits for memory or for their turn.",
-            |figures| figures.held_back.stalled as u64,
+            |metrics| metrics.held_back.stalled as u64,
         ),
     ];
     for (name, kind, help, figure) in each {
         text.family(name, kind, help);
         for shard in shards {
             let labels = [("networkprocessor", &*shard.name)];
-            text.sample(&labels, figure(shard.figures));
+            text.sample(&labels, figure(shard.metrics));
         }
     }
     text.family(
@@ -498,38 +500,38 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
         "Connections refused or closed by the broker, by reason.",
     );
     for (at, why) in Refused::ALL.into_iter().enumerate() {
-        let count = total(shards, |figures| figures.connections_refused[at]);
+        let count = total(shards, |metrics| metrics.connections_refused[at]);
         text.sample(&[("reason", why.name())], count);
     }
-    let count = total(shards, |figures| figures.core.connections_refused);
+    let count = total(shards, |metrics| metrics.core.connections_refused);
     text.sample(&[("reason", "resources")], count);
 }
 
 fn quotas(text: &mut Text, shards: &[Shard<'_>]) {
     let help = "Connections that are not read now because of a quota.";
-    let count = total(shards, |figures| figures.held_back.throttled as u64);
+    let count = total(shards, |metrics| metrics.held_back.throttled as u64);
     text.gauge("ringlog_connections_throttled", help, count);
     let help = "Requests and new connections that were throttled, by quota.";
     text.family("ringlog_throttled_total", Kind::Counter, help);
     for quota in Quota::ALL {
-        let count = total(shards, |figures| figures.held_back.by_quota[quota as usize].count);
+        let count = total(shards, |metrics| metrics.held_back.by_quota[quota as usize].count);
         text.sample(&[("quota", quota.name())], count);
     }
     let help = "The sum of the throttle times that clients were given, by quota.";
     text.family("ringlog_throttled_seconds_total", Kind::Counter, help);
     for quota in Quota::ALL {
-        let ms = total(shards, |figures| figures.held_back.by_quota[quota as usize].ms);
+        let ms = total(shards, |metrics| metrics.held_back.by_quota[quota as usize].ms);
         text.sample(&[("quota", quota.name())], ms as f64 / 1000.0);
     }
 }
 
 fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
-    let mut all: Vec<&PartitionFigures> =
-        shards.iter().flat_map(|shard| &shard.figures.partitions).collect();
+    let mut all: Vec<&PartitionMetrics> =
+        shards.iter().flat_map(|shard| &shard.metrics.partitions).collect();
     all.sort_by(|a, b| (&a.topic.name, a.index).cmp(&(&b.topic.name, b.index)));
     all.truncate(PARTITIONS_MAX);
-    let online = total(shards, |figures| figures.partitions_online as u64);
-    type Figure = fn(&PartitionFigures) -> i64;
+    let online = total(shards, |metrics| metrics.partitions_online as u64);
+    type Figure = fn(&PartitionMetrics) -> i64;
     let families: [(&'static str, &'static str, Figure); 4] = [
         ("kafka_log_log_logendoffset", "The offset of the next record.", |p| p.end_offset),
         ("kafka_log_log_logstartoffset", "The first offset.", |p| p.start_offset),
@@ -553,10 +555,10 @@ fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
 }
 
 fn replicas(text: &mut Text, shards: &[Shard<'_>]) {
-    let replication: Vec<_> = shards.iter().map(|shard| shard.figures.replication).collect();
+    let replication: Vec<_> = shards.iter().map(|shard| shard.metrics.replication).collect();
     crate::replication::report(text, &replication);
-    let online = total(shards, |figures| figures.partitions_online as u64);
-    let offline = total(shards, |figures| figures.partitions_offline as u64);
+    let online = total(shards, |metrics| metrics.partitions_online as u64);
+    let offline = total(shards, |metrics| metrics.partitions_offline as u64);
     text.gauge(
         "kafka_server_replicamanager_partitioncount",
         "Partitions that have a replica here.",
@@ -567,32 +569,32 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>]) {
         "Replicas here whose log cannot be used.",
         offline,
     );
-    let failures = total(shards, |figures| figures.faults.failures);
+    let failures = total(shards, |metrics| metrics.faults.failures);
     let help = "Logs that failed, or could not be opened.";
     text.counter("ringlog_log_failures_total", help, failures);
-    let failed = total(shards, |figures| figures.faults.moves_failed);
+    let failed = total(shards, |metrics| metrics.faults.moves_failed);
     let help = "Moves between log directories that were given up after an error.";
     text.counter("ringlog_log_dir_moves_failed_total", help, failed);
-    let corrupt = total(shards, |figures| figures.faults.corrupt_reads);
+    let corrupt = total(shards, |metrics| metrics.faults.corrupt_reads);
     let help = "Reads that found a damaged segment.";
     text.counter("ringlog_corrupt_reads_total", help, corrupt);
-    let settled = total(shards, |figures| figures.faults.transactions_settled);
+    let settled = total(shards, |metrics| metrics.faults.transactions_settled);
     let help = "Hanging transactions that the leader of a partition has ended there.";
     text.counter("ringlog_transactions_settled_total", help, settled);
-    let forgotten = total(shards, |figures| figures.faults.transactions_forgotten);
+    let forgotten = total(shards, |metrics| metrics.faults.transactions_forgotten);
     let help = "Settled transactions that were aborted because no coordinator knew their outcome.";
     text.counter("ringlog_transactions_forgotten_total", help, forgotten);
     let segments =
-        total(shards, |figures| figures.cleanup.expired.by_size + figures.cleanup.expired.by_time);
+        total(shards, |metrics| metrics.cleanup.expired.by_size + metrics.cleanup.expired.by_time);
     let help = "Segments deleted by retention.ms or retention.bytes.";
     text.counter("ringlog_retention_deleted_segments_total", help, segments);
-    let bytes = total(shards, |figures| figures.cleanup.expired.bytes);
+    let bytes = total(shards, |metrics| metrics.cleanup.expired.bytes);
     let help = "Bytes of the segments deleted by retention.";
     text.counter("ringlog_retention_deleted_bytes_total", help, bytes);
-    let evicted = total(shards, |figures| figures.producers_evicted);
+    let evicted = total(shards, |metrics| metrics.producers_evicted);
     let help = "Idempotent producers evicted for lack of memory. Their retries can be duplicated.";
     text.counter("ringlog_producers_evicted_total", help, evicted);
-    let rounds = total(shards, |figures| figures.cleanup.rounds_keeping_tombstones);
+    let rounds = total(shards, |metrics| metrics.cleanup.rounds_keeping_tombstones);
     let help = "Rounds of compaction that kept all tombstones because a replica was not in sync.";
     text.counter("ringlog_cleaner_rounds_keeping_tombstones_total", help, rounds);
 }
@@ -601,7 +603,7 @@ fn sends(text: &mut Text, shards: &[Shard<'_>]) {
     let help = "Bytes sent to clients and other brokers: with a copy in the kernel, without one, \
                 or with a copy although the broker asked for none.";
     text.family("ringlog_sent_bytes_total", Kind::Counter, help);
-    let sent = || shards.iter().map(|shard| shard.figures.core.sent);
+    let sent = || shards.iter().map(|shard| shard.metrics.core.sent);
     for (path, bytes) in [
         ("copy", sent().map(|it| it.copy).sum::<u64>()),
         ("zerocopy", sent().map(|it| it.zero_copy).sum()),
@@ -618,9 +620,9 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
         "Processor time of the shard's thread.",
     );
     for shard in shards {
-        text.sample(&[("shard", &shard.name)], shard.figures.core.cpu.as_secs_f64());
+        text.sample(&[("shard", &shard.name)], shard.metrics.core.cpu.as_secs_f64());
     }
-    let each: [Row<Figures>; 8] = [
+    let each: [Row<ShardMetrics>; 8] = [
         (
             "ringlog_shard_turns_total",
             Kind::Counter,
@@ -631,46 +633,46 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
             "ringlog_shard_turns_busy_total",
             Kind::Counter,
             "Iterations of the event loop that found work.",
-            |figures| figures.core.turns_busy,
+            |metrics| metrics.core.turns_busy,
         ),
         (
             "ringlog_shard_submissions_total",
             Kind::Counter,
             "System calls that submitted work to io_uring, or waited in io_uring or in epoll.",
-            |figures| figures.core.submissions,
+            |metrics| metrics.core.submissions,
         ),
         (
             "ringlog_shard_bus_messages_total",
             Kind::Counter,
             "Messages from other shards and from outside.",
-            |figures| figures.core.messages,
+            |metrics| metrics.core.messages,
         ),
         (
             "ringlog_shard_bus_wakeups_total",
             Kind::Counter,
             "Times that the shard woke a sleeping shard to deliver messages.",
-            |figures| figures.core.wakeups,
+            |metrics| metrics.core.wakeups,
         ),
         (
             "ringlog_shard_bus_waiting",
             Kind::Gauge,
             "Messages from other shards that wait to be processed.",
-            |figures| figures.core.messages_waiting as u64,
+            |metrics| metrics.core.messages_waiting as u64,
         ),
-        ("ringlog_shard_leaders", Kind::Gauge, "Partitions that the shard leads.", |figures| {
-            figures.replication.leaders
+        ("ringlog_shard_leaders", Kind::Gauge, "Partitions that the shard leads.", |metrics| {
+            metrics.replication.leaders
         }),
         (
             "ringlog_shard_bus_held",
             Kind::Gauge,
             "Messages for other shards held back by a full queue.",
-            |figures| figures.messages_held as u64,
+            |metrics| metrics.messages_held as u64,
         ),
     ];
     for (name, kind, help, figure) in each {
         text.family(name, kind, help);
         for shard in shards {
-            text.sample(&[("shard", &shard.name)], figure(shard.figures));
+            text.sample(&[("shard", &shard.name)], figure(shard.metrics));
         }
     }
 }
@@ -679,7 +681,7 @@ fn shard_copies(text: &mut Text, shards: &[Shard<'_>]) {
     let help = "Bytes of requests that were copied in memory, apart from the journal's copies.";
     text.family("ringlog_shard_copied_bytes_total", Kind::Counter, help);
     for shard in shards {
-        let Figures { copied, core, .. } = shard.figures;
+        let ShardMetrics { copied, core, .. } = shard.metrics;
         let to_buffer = copied.to_buffer + core.copied;
         for (to, bytes) in [("buffer", to_buffer), ("bus", copied.for_bus), ("log", copied.to_log)]
         {
@@ -712,7 +714,7 @@ fn shard_memory(text: &mut Text, shards: &[Shard<'_>]) {
     ] {
         text.family(name, Kind::Gauge, help);
         for shard in shards {
-            for share in &shard.figures.memory {
+            for share in &shard.metrics.memory {
                 let is_used = name == "ringlog_memory_used_bytes";
                 let value = if is_used { share.used } else { share.budget };
                 text.sample(&[("shard", &shard.name), ("use", share.name)], value);
@@ -743,7 +745,7 @@ fn disks(text: &mut Text, shards: &[Shard<'_>]) {
     for (name, kind, help, figure) in families {
         text.family(name, kind, help);
         for shard in shards {
-            for (of, disk) in DiskKindOf::ALL.into_iter().zip(&shard.figures.disk) {
+            for (of, disk) in DiskKindOf::ALL.into_iter().zip(&shard.metrics.disk) {
                 text.sample(&[("shard", &shard.name), ("op", of.name())], figure(disk));
             }
         }
@@ -756,7 +758,7 @@ fn disks(text: &mut Text, shards: &[Shard<'_>]) {
     for (at, of) in DiskKindOf::ALL.into_iter().enumerate() {
         let mut sum = Histogram::default();
         for shard in shards {
-            sum.add(&shard.figures.disk[at].latency);
+            sum.add(&shard.metrics.disk[at].latency);
         }
         text.histogram(&[("op", of.name())], &sum);
     }

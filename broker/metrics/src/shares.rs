@@ -6,7 +6,7 @@ use crate::text::{Kind, Row, Text};
 
 /// One shard's figures.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ShareFigures {
+pub struct ShareMetrics {
     /// What has become of records since the start.
     pub records: Tally,
     /// The share partitions in memory.
@@ -20,7 +20,7 @@ pub struct ShareFigures {
 }
 
 #[rustfmt::skip]
-const SUMS: [Row<ShareFigures>; 4] = [
+const SUMS: [Row<ShareMetrics>; 4] = [
     ("ringlog_share_sessions", Kind::Gauge,
      "Share sessions, one for each member that fetches from this broker.", |it| it.sessions),
     ("ringlog_share_partitions", Kind::Gauge,
@@ -33,7 +33,7 @@ const SUMS: [Row<ShareFigures>; 4] = [
 ];
 
 /// Writes the figures of all shards.
-pub(crate) fn report(text: &mut Text, shards: &[ShareFigures]) {
+pub(crate) fn report(text: &mut Text, shards: &[ShareMetrics]) {
     text.sums(&SUMS, shards);
     let help = "Records of share groups by what has happened to them. `expired` means that the \
                 lock ran out, and `exhausted` that the record was archived at the delivery limit.";

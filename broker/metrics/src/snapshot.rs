@@ -14,7 +14,7 @@ use ringlog_wire::error::ErrorCode;
 use super::{Histogram, TopicCounters};
 use crate::counters::{ApiCounters, CleanupCounters, Closed, DiskCounters, Traffic};
 use crate::outcomes::Failing;
-use crate::refusals::RefusalFigures;
+use crate::refusals::RefusalMetrics;
 use crate::status::ProcessStatus;
 
 /// How long to wait for the shards' snapshots. A healthy shard reads its messages in every turn.
@@ -47,7 +47,7 @@ pub struct MemoryUse {
 
 /// The counters of one topic on one shard.
 #[derive(Clone, Debug)]
-pub struct TopicFigures {
+pub struct TopicMetrics {
     /// The topic's name and id.
     pub name: Arc<TopicName>,
     /// The topic's traffic counters.
@@ -56,7 +56,7 @@ pub struct TopicFigures {
 
 /// The metrics of one partition's log.
 #[derive(Clone, Debug)]
-pub struct PartitionFigures {
+pub struct PartitionMetrics {
     /// Its topic.
     pub topic: Arc<TopicName>,
     /// Its number.
@@ -86,7 +86,7 @@ pub struct ReplicaCounts {
 
 /// The connections of one listener, since the start.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ListenerFigures {
+pub struct ListenerMetrics {
     /// Connections that were accepted.
     pub opened: u64,
     /// Connections that have ended.
@@ -95,16 +95,16 @@ pub struct ListenerFigures {
 
 /// The connections of one shard.
 #[derive(Clone, Debug, Default)]
-pub struct ConnectionFigures {
+pub struct ConnectionMetrics {
     /// Each listener's name, with its counts.
-    pub by_listener: Vec<(String, ListenerFigures)>,
+    pub by_listener: Vec<(String, ListenerMetrics)>,
     /// The number of open connections for each name and version of a client's software.
     pub by_software: BTreeMap<(String, String), usize>,
 }
 
 /// The fetches of one shard.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct FetchFigures {
+pub struct FetchMetrics {
     /// The fetch sessions (KIP-227).
     pub sessions: u64,
     /// The sessions that were evicted for others, since the start.
@@ -126,7 +126,7 @@ pub struct HeldBack {
 
 /// All figures of a shard.
 #[derive(Clone, Debug)]
-pub struct Figures {
+pub struct ShardMetrics {
     /// The statistics of the shard's loop.
     pub core: CoreStats,
     /// The copies of requests.
@@ -138,9 +138,9 @@ pub struct Figures {
     /// The disk counters, by kind of operation.
     pub disk: Vec<DiskCounters>,
     /// The connections by listener and by software.
-    pub connections: ConnectionFigures,
+    pub connections: ConnectionMetrics,
     /// The fetch sessions, and the fetches of followers.
-    pub fetches: FetchFigures,
+    pub fetches: FetchMetrics,
     /// Connections that have ended.
     pub connections_closed: Closed,
     /// Refused connections, by [`crate::Refused`].
@@ -156,9 +156,9 @@ pub struct Figures {
     /// Counts of log failures and corrupt reads.
     pub faults: crate::counters::LogFaults,
     /// The replication metrics.
-    pub replication: crate::replication::ReplicationFigures,
+    pub replication: crate::replication::ReplicationMetrics,
     /// The metrics of tiered replicas.
-    pub tier: crate::tier::TierFigures,
+    pub tier: crate::tier::TierMetrics,
     /// What retention and compaction have done since the start.
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory, since the start.
@@ -170,22 +170,22 @@ pub struct Figures {
     /// The reads from the bucket, since the start.
     pub tier_reads: crate::tier_reads::TierReadCounters,
     /// The metrics of share partitions.
-    pub shares: crate::shares::ShareFigures,
+    pub shares: crate::shares::ShareMetrics,
     /// Replicas on this shard whose logs are open and usable, whether they lead or follow.
     pub partitions_online: usize,
     /// Partitions of this shard that cannot be used.
     pub partitions_offline: usize,
     /// The counters of each topic.
-    pub topics: Vec<TopicFigures>,
+    pub topics: Vec<TopicMetrics>,
     /// The counters of topics that were deleted or never existed.
     pub gone: TopicCounters,
     /// The metrics of individual partitions, up to the requested number.
-    pub partitions: Vec<PartitionFigures>,
+    pub partitions: Vec<PartitionMetrics>,
 }
 
 /// The state of one log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LogDirFigures {
+pub struct LogDirMetrics {
     /// Its absolute path.
     pub path: String,
     /// Why it is offline, if it is, and what the operator can do.
@@ -197,12 +197,12 @@ pub struct LogDirFigures {
     /// How many bytes its volume may have in flight.
     pub window_bytes: u64,
     /// The space of its volume. All of it is 0 if the directory could not be opened.
-    pub space: SpaceFigures,
+    pub space: SpaceMetrics,
 }
 
 /// The free space of a log directory's volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SpaceFigures {
+pub struct SpaceMetrics {
     /// Producers are refused.
     pub is_full: bool,
     /// Free bytes at the last measurement.
@@ -215,7 +215,7 @@ pub struct SpaceFigures {
     pub reserve_bytes: u64,
 }
 
-impl SpaceFigures {
+impl SpaceMetrics {
     /// Whether producers may fill less than another 10 % of the volume.
     pub fn is_low(&self) -> bool {
         self.available_bytes < self.total_bytes / 10
@@ -306,14 +306,14 @@ pub struct Snapshot {
     /// Where the broker's configuration falls short of its cluster's. All shards say the same.
     pub configuration_problems: Vec<String>,
     /// The log directories. Every shard reports the same values.
-    pub log_dirs: Vec<LogDirFigures>,
+    pub log_dirs: Vec<LogDirMetrics>,
     /// The keys of the objects in the bucket that readers or listings have found missing or
     /// damaged.
     pub damaged_objects: Vec<String>,
     /// Rights that were refused to clients, since the start.
     pub refusals: u64,
     /// What was refused for lack of a resource.
-    pub shortages: Vec<RefusalFigures>,
+    pub shortages: Vec<RefusalMetrics>,
     /// The requests of all shards that keep failing. Only shard 0 reports them.
     pub failing: Vec<Failing>,
     /// The limits on connections that are nearly reached. Only shard 0 reports them.
@@ -324,17 +324,17 @@ pub struct Snapshot {
     pub recently_settled: Option<String>,
     /// The same for a transaction that was aborted because its outcome was unknown.
     pub recently_forgotten: Option<String>,
-    /// The replicas in the log directories whose space [is low](SpaceFigures::is_low).
+    /// The replicas in the log directories whose space [is low](SpaceMetrics::is_low).
     pub on_low_space: Vec<ReplicaSize>,
     /// The full metrics, if they were requested.
-    pub figures: Option<Box<Figures>>,
+    pub metrics: Option<Box<ShardMetrics>>,
 }
 
 /// What the shards and the controller have refused for lack of a resource.
 pub fn shortages<'a>(
     snapshots: &'a [Snapshot],
     status: &'a ProcessStatus,
-) -> impl Iterator<Item = &'a RefusalFigures> {
+) -> impl Iterator<Item = &'a RefusalMetrics> {
     let of_controller = status.controller.iter().flat_map(|it| &it.shortages);
     snapshots.iter().flat_map(|shard| &shard.shortages).chain(of_controller)
 }

@@ -8,12 +8,12 @@ use std::time::Instant;
 
 use ringlog_controller::decisions::Balancing;
 use ringlog_metadata::Image;
-use ringlog_metadata::cluster::fitness::Fitness;
+use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_shard::Backend;
 use ringlog_wire::api::quorum::SharedCommit;
 
-use crate::quorum::QuorumFigures;
-use crate::refusals::RefusalFigures;
+use crate::quorum::QuorumMetrics;
+use crate::refusals::RefusalMetrics;
 use crate::registry::RegistryStatus;
 
 /// The broker cannot reach an active controller.
@@ -77,7 +77,7 @@ pub struct ControllerStatus {
     /// The number of registered brokers that are fenced.
     pub fenced_brokers: usize,
     /// What only the metrics need.
-    pub figures: QuorumFigures,
+    pub metrics: QuorumMetrics,
     /// The number of topics.
     pub topics: usize,
     /// The number of partitions.
@@ -87,7 +87,7 @@ pub struct ControllerStatus {
     /// How many rights it has refused to clients since its start.
     pub refusals: u64,
     /// What it has refused for lack of a resource.
-    pub shortages: Vec<RefusalFigures>,
+    pub shortages: Vec<RefusalMetrics>,
     /// What is wrong, and what to do about it.
     pub problem: Option<String>,
     /// How far it has come, if it is active and balances the cluster.
@@ -165,7 +165,7 @@ pub struct ConsoleCounts {
 
 /// The requests to the bucket since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BucketFigures {
+pub struct BucketMetrics {
     /// The gets, puts, listings and deletions that have ended.
     pub requests: [u64; 4],
     /// How many of each kind have failed.
@@ -184,7 +184,7 @@ pub struct BucketStatus {
     /// What is wrong, and what to do about it.
     pub problem: Option<String>,
     /// The requests since the start.
-    pub traffic: BucketFigures,
+    pub traffic: BucketMetrics,
 }
 
 /// The backups that one shard keeps in the bucket. This is at most a second old.
@@ -215,7 +215,7 @@ pub struct ProcessStatus {
     /// Present from the start until [`ProcessStatus::expire_new_address`] removes it.
     pub new_address: Option<NewAddress>,
     /// Whether the broker can write.
-    pub fitness: Fitness,
+    pub write_health: WriteHealth,
     /// What the shards use, or the controller while there are no shards.
     pub io_backend: Option<Backend>,
     /// The listeners with TLS that this node has or connects to.

@@ -7,7 +7,7 @@ use crate::text::{Kind, Row};
 
 /// One shard's figures. The counters run all the time; the gauges are filled for a snapshot.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct TierFigures {
+pub struct TierMetrics {
     /// Bytes of records that the bucket has accepted.
     pub uploaded_bytes: u64,
     /// Requests and local reads of tiered replicas that have failed.
@@ -23,7 +23,7 @@ pub struct TierFigures {
     lag_segments: u64,
 }
 
-impl TierFigures {
+impl TierMetrics {
     /// Adds an open replica to the gauges, if it is tiered.
     pub fn add_replica<M: Memory>(&mut self, partition: &Partition<M>) {
         let Some((tier, tiering)) = partition.tier.as_ref().zip(partition.log.config().tiering)
@@ -47,7 +47,7 @@ impl TierFigures {
 
 /// The metrics, which are sums over the shards.
 #[rustfmt::skip]
-pub(crate) const SUMS: [Row<TierFigures>; 9] = [
+pub(crate) const SUMS: [Row<TierMetrics>; 9] = [
     ("ringlog_tier_replicas", Kind::Gauge,
      "Replicas of tiered topics on this broker.", |it| it.replicas),
     ("ringlog_tier_local_bytes", Kind::Gauge,

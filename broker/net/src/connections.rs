@@ -15,7 +15,7 @@ use ringlog_metadata::config_value::{parse_overrides, trim};
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metrics::Refused;
-use ringlog_metrics::refusals::Lack;
+use ringlog_metrics::refusals::ExhaustedResource;
 
 /// `/health` warns when this percentage of a limit is in use.
 const WARNING_PERCENT: usize = 80;
@@ -119,15 +119,16 @@ impl Connections {
     }
 
     /// How many connections the process may have, and the resource that sets this limit.
-    pub fn limit(&self) -> (usize, Lack) {
+    pub fn limit(&self) -> (usize, ExhaustedResource) {
         let configured = self.current().all;
         let descriptors = self.limits.descriptors - self.lock().reserved;
-        (configured, Lack::Connections).min((descriptors, Lack::Descriptors))
+        (configured, ExhaustedResource::Connections)
+            .min((descriptors, ExhaustedResource::Descriptors))
     }
 
     /// The warnings of `/health` about limits that are nearly reached. This visits all addresses.
     pub fn warnings(&self) -> Vec<String> {
-        let (limit, lack) = self.limit();
+        let (limit, resource) = self.limit();
         let current = self.current();
         let counts = self.lock();
         let is_near = |count: usize, limit: usize| count * 100 / WARNING_PERCENT >= limit;
@@ -136,7 +137,7 @@ impl Connections {
         if is_near(counts.all, limit)
             && let Some((count, address)) = addresses().max()
         {
-            let cause = if lack == Lack::Descriptors {
+            let cause = if resource == ExhaustedResource::Descriptors {
                 "its file descriptors allow"
             } else {
                 "it may have"
@@ -145,7 +146,7 @@ impl Connections {
                 "The broker has {} of the {limit} connections that {cause}. The address \
                  {address} has most, with {count}. {}",
                 counts.all,
-                lack.words().remedy
+                resource.description().remedy
             ));
         }
         let near = addresses().filter(|(count, it)| is_near(*count, current.of_address(*it)));
@@ -153,7 +154,7 @@ impl Connections {
             warnings.push(format!(
                 "The address {address} has {count} of the {} connections that it may have. {}",
                 current.of_address(address),
-                Lack::AddressConnections.words().remedy
+                ExhaustedResource::AddressConnections.description().remedy
             ));
         }
         warnings

@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(status.lock().opening.bytes_read, 5 << 20);
         let mut log = String::new();
         reader.read_to_string(&mut log).unwrap();
-        let figures: Vec<_> = log.lines().filter_map(|it| it.split("logs=0 ").nth(1)).collect();
-        assert_eq!(figures, ["read_mib=2 elapsed_s=2", "read_mib=4 elapsed_s=4"]);
+        let metrics: Vec<_> = log.lines().filter_map(|it| it.split("logs=0 ").nth(1)).collect();
+        assert_eq!(metrics, ["read_mib=2 elapsed_s=2", "read_mib=4 elapsed_s=4"]);
     }
 }

@@ -42,7 +42,7 @@ pub async fn exercise() {
     while Rc::strong_count(&node) > 1 {
         let finish = node.broker.with_server(|server| server.begin_survey());
         sim::sleep(seconds(1)).await;
-        assert_eq!(finish().status.fitness.problem(), None, "slow_disk: the node gives up");
+        assert_eq!(finish().status.write_health.problem(), None, "slow_disk: the node gives up");
     }
     node.stop().await;
 }

@@ -37,7 +37,7 @@ messages! {
         results: Vec<DescribeLogDirsResult> => 0+;
         /// Ringlog's own field, which Kafka ignores: 0 if the broker can write, 1 if that is in
         /// doubt, 2 if its disk is full, 3 if it is stalled, and 4 if its disk has failed.
-        fitness: i8 => 2+ ignorable, tag 10010;
+        write_health: i8 => 2+ ignorable, tag 10010;
         /// Ringlog's own field: the reasons of `/health`, if the request's list of topics is empty.
         problems: Vec<String> => 2+ ignorable, tag 10011;
         /// Ringlog's own field: the warnings of `/health`, under the same condition.
@@ -85,7 +85,7 @@ messages! {
 
 /// Whether a broker can write. The numbers are those in a DescribeLogDirs response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Fitness {
+pub enum WriteHealth {
     /// It can write.
     #[default]
     Fit = 0,
@@ -99,26 +99,29 @@ pub enum Fitness {
     Failed = 4,
 }
 
-impl Fitness {
-    /// The fitness with this number. An unknown number is doubtful.
-    pub fn of_code(code: i8) -> Fitness {
+impl WriteHealth {
+    /// The write health with this number. An unknown number is doubtful.
+    pub fn of_code(code: i8) -> WriteHealth {
         let mut known =
-            [Fitness::Fit, Fitness::Full, Fitness::Stalled, Fitness::Failed].into_iter();
-        known.find(|it| *it as i8 == code).unwrap_or(Fitness::Doubtful)
+            [WriteHealth::Fit, WriteHealth::Full, WriteHealth::Stalled, WriteHealth::Failed]
+                .into_iter();
+        known.find(|it| *it as i8 == code).unwrap_or(WriteHealth::Doubtful)
     }
 
     /// Why the broker cannot write, if it cannot.
     pub fn problem(self) -> Option<&'static str> {
         match self {
-            Fitness::Fit | Fitness::Doubtful => None,
-            Fitness::Full => Some("its disk has no space or no inodes left"),
-            Fitness::Stalled => Some("its writes do not complete, or one of its shards is stuck"),
-            Fitness::Failed => Some("its disk answers with errors"),
+            WriteHealth::Fit | WriteHealth::Doubtful => None,
+            WriteHealth::Full => Some("its disk has no space or no inodes left"),
+            WriteHealth::Stalled => {
+                Some("its writes do not complete, or one of its shards is stuck")
+            }
+            WriteHealth::Failed => Some("its disk answers with errors"),
         }
     }
 
     /// Whether not even reads can be expected to work.
     pub fn is_down(self) -> bool {
-        matches!(self, Fitness::Stalled | Fitness::Failed)
+        matches!(self, WriteHealth::Stalled | WriteHealth::Failed)
     }
 }

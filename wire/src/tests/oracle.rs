@@ -22,7 +22,7 @@ const SEEDS: u64 = 20;
 const OWN: &[&str] = &[
     "metadata_offset",
     "log_ends",
-    "fitness",
+    "write_health",
     "unfit_dirs",
     "scram_user",
     "problems",
@@ -199,7 +199,7 @@ fn write_txn_markers_agrees() {
 #[test]
 fn describe_log_dirs_agrees() {
     let without_own_fields = |it: &mut describe_log_dirs::DescribeLogDirsResponse| {
-        (it.fitness, it.problems, it.warnings) = Default::default();
+        (it.write_health, it.problems, it.warnings) = Default::default();
         it.unfit_dirs.clear();
     };
     // The oracle's schemas end at 4; version 5 is in `golden`.

@@ -17,7 +17,7 @@ use ringlog_config::{Config, ListenerId};
 use ringlog_metadata::Image;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_metrics::refusals::{Fault, Lack, Refusals};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault, Refusals};
 use ringlog_net::fair::Rotation;
 use ringlog_net::input::INPUT_SMALL;
 use ringlog_net::session::Session;
@@ -221,7 +221,7 @@ impl Inbound {
     /// Logs the end of a connection if TLS has failed on it.
     pub fn log_tls_failure(&mut self, now_ms: i64, conn: ConnId, why: CloseReason) {
         if why.is_unsupported_certificate() {
-            self.report(now_ms, conn, Lack::FixedLimit, &why);
+            self.report(now_ms, conn, ExhaustedResource::FixedLimit, &why);
         }
         if matches!(why, CloseReason::Tls(_)) {
             self.log_close(conn, &why);
@@ -425,11 +425,11 @@ impl Inbound {
         conn: ConnId,
         why: &str,
     ) {
-        self.refuse_for(core, conn, Lack::ControllerMemory, why);
+        self.refuse_for(core, conn, ExhaustedResource::ControllerMemory, why);
     }
 
     fn refuse_over_limit<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId) {
-        self.refuse_for(core, conn, Lack::ControllerConnections, "it is not a node");
+        self.refuse_for(core, conn, ExhaustedResource::ControllerConnections, "it is not a node");
     }
 
     /// Closes a connection, and [reports](Inbound::report) what it has lacked.
@@ -437,19 +437,25 @@ impl Inbound {
         &mut self,
         core: &mut Core<M>,
         conn: ConnId,
-        lack: Lack,
+        resource: ExhaustedResource,
         why: &str,
     ) {
-        self.report(core.steady_ms(), conn, lack, &why);
+        self.report(core.steady_ms(), conn, resource, &why);
         self.forget(conn);
         core.abort(conn);
     }
 
     /// Such a refusal is only a warning. Applications do not use this listener, and a node that
     /// cannot reach its controller reports that itself.
-    pub fn report(&mut self, now_ms: i64, conn: ConnId, lack: Lack, why: &dyn Display) {
+    pub fn report(
+        &mut self,
+        now_ms: i64,
+        conn: ConnId,
+        resource: ExhaustedResource,
+        why: &dyn Display,
+    ) {
         if let Some(peer) = self.group(conn).sessions.get(&conn).map(|it| it.peer.ip()) {
-            self.refusals.note(now_ms, lack, Fault::Client, &format_args!("{peer} ({why})"));
+            self.refusals.note(now_ms, resource, Fault::Client, &format_args!("{peer} ({why})"));
         }
     }
 

@@ -268,7 +268,7 @@ impl ControllerThread {
             match notice {
                 Notice::Fenced(broker, why) => tracing::warn!(broker, why, "fenced a broker"),
                 Notice::UncleanElections(partitions) => {
-                    self.meter.figures.unclean_elections += partitions as u64;
+                    self.meter.metrics.unclean_elections += partitions as u64;
                     tracing::warn!(
                         partitions,
                         "elected leaders that are not known to be in sync, so records may be lost"
@@ -370,7 +370,7 @@ impl ControllerThread {
         if is_tick {
             self.meter.count_partitions(image);
         }
-        self.meter.figures.traffic.add(self.peers.take_traffic());
+        self.meter.metrics.traffic.add(self.peers.take_traffic());
         let status = ControllerStatus {
             is_alone: self.is_alone,
             is_active: self.was_active,
@@ -388,12 +388,12 @@ impl ControllerThread {
             high_watermark: quorum.high_watermark(),
             end_offset: quorum.log().end_offset(),
             fenced_brokers: image.brokers.values().filter(|it| it.fenced).count(),
-            figures: self.meter.figures,
+            metrics: self.meter.metrics,
             topics: image.topics.len(),
             partitions: image.partition_count(),
             snapshot_bytes: quorum.snapshot_bytes(),
             refusals: self.requests.audit.refusals(),
-            shortages: self.requests.inbound.refusals.figures(now_ms),
+            shortages: self.requests.inbound.refusals.metrics(now_ms),
             problem: self.problem(now_ms),
             balancing: self.node.active().and_then(Controller::balancing),
         };

@@ -14,7 +14,7 @@ use ringlog_metadata::access::{Authorizer, Principal};
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::{Image, Position};
 use ringlog_metrics::outcomes::may_be_fixed_limit;
-use ringlog_metrics::refusals::Lack;
+use ringlog_metrics::refusals::ExhaustedResource;
 use ringlog_net::link::Link;
 use ringlog_shard::ConnId;
 use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
@@ -145,7 +145,7 @@ impl Requests {
                     && let Some(code) = codes.iter().find(|it| may_be_fixed_limit(api, **it))
                 {
                     let why = format_args!("{} with {}", api.name, code.name());
-                    self.inbound.report(now_ms, frame.conn, Lack::FixedLimit, &why);
+                    self.inbound.report(now_ms, frame.conn, ExhaustedResource::FixedLimit, &why);
                 }
                 self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));
                 let client_id = request.client_id.filter(|_| self.inbound.is_node(frame.conn));
@@ -172,7 +172,12 @@ impl Requests {
                 }
                 Ok(waiting) => drop(self.waiting.insert(frame.conn, waiting)),
                 Err(RequestError::Body(why)) if why.is_too_large() => {
-                    self.inbound.refuse_for(core, frame.conn, Lack::FixedLimit, &why.to_string());
+                    self.inbound.refuse_for(
+                        core,
+                        frame.conn,
+                        ExhaustedResource::FixedLimit,
+                        &why.to_string(),
+                    );
                 }
                 Err(why) => self.inbound.refuse(core, frame.conn, &why),
             }

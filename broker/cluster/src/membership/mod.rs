@@ -22,10 +22,10 @@ use ringlog_dirs::log_dirs::LogDirs;
 use ringlog_metadata::cluster::admission::{Applicant, NotAdmitted};
 use ringlog_metadata::cluster::balance::{self, Collector, Disks};
 use ringlog_metadata::cluster::directories::{Directories, is_cordoned};
-use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_metadata::cluster::membership::{Membership, Phase, RegistrationError, Request};
 use ringlog_metadata::cluster::observer::ObserverError;
 use ringlog_metadata::cluster::survey::Answers;
+use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_metadata::cluster::{admission, availability};
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Delta, DeltaQueue, Image, TopicPartition};
@@ -45,7 +45,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use self::forwarding::Forwarding;
 use self::quorum::{OWN_CONTROLLER_POLL, Quorum};
 use self::requests::Requests;
-use self::surveyor::Surveyor;
+use self::surveyor::RetentionChecker;
 use self::watchdog::Watchdog;
 use crate::membership::handle::{Cluster, MembershipCore, MembershipMessage, Notice, TICK};
 
@@ -127,7 +127,7 @@ impl Shards {
     fn disks(&self, membership: &Membership) -> Option<Disks> {
         let cordoned = membership.cordoned.as_deref().unwrap_or_default();
         let open = self.dirs.open.iter().filter(|it| !it.is_down() && !cordoned.contains(&it.id));
-        Disks::together(open.map(|dir| dir.space.figures()).map(|it| Disks {
+        Disks::together(open.map(|dir| dir.space.metrics()).map(|it| Disks {
             total_bytes: it.total_bytes as i64,
             free_bytes: it.free_bytes as i64,
         }))
@@ -171,7 +171,7 @@ pub struct MembershipThread {
     requests: Requests,
     forwarding: Forwarding,
     directories: Directories,
-    surveyor: Surveyor,
+    surveyor: RetentionChecker,
     watchdog: Watchdog,
     /// The newest committed metadata.
     image: Arc<Image>,
@@ -199,7 +199,7 @@ impl MembershipThread {
         quorum.own = start.cluster.resolver.own_controller().map(|own| own.address.clone());
         MembershipThread {
             quorum,
-            surveyor: Surveyor::new(node_id, start.data.clone(), start.answers.clone()),
+            surveyor: RetentionChecker::new(node_id, start.data.clone(), start.answers.clone()),
             watchdog: Watchdog::new(node_id, start.shards, start.log_dirs.len()),
             directories: Directories::new(node_id, start.log_dirs.clone(), has_bucket),
             start,
@@ -374,23 +374,23 @@ impl MembershipThread {
                 .filter_map(|(topic_partition, _)| shards.dirs.dir_of(*topic_partition))
                 .collect();
             watchdog.tick(core, &shards.dirs, image, &full);
-            shards.offline.set_fitness(watchdog.fitness());
-            start.status.lock().fitness = watchdog.fitness();
+            shards.offline.set_write_health(watchdog.write_health());
+            start.status.lock().write_health = watchdog.write_health();
         }
         let sources = ConfigSources { image, statics: &start.statics, node_id: start.node_id };
         let cordoned = shards.dirs.open.iter().filter(|dir| is_cordoned(sources, &dir.path));
         self.membership.cordoned = Some(cordoned.map(|dir| dir.id).collect());
-        let fitness = watchdog.fitness();
+        let write_health = watchdog.write_health();
         let fit_brokers = watchdog.fit_brokers();
-        *start.cluster.stalled_image() = fitness.is_down().then(|| Arc::clone(image));
+        *start.cluster.stalled_image() = write_health.is_down().then(|| Arc::clone(image));
         // Clients and new partitions avoid a fenced broker, but it can lead nothing. That is no
         // loss if its disk has failed.
         let mut partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
-        self.membership.stands_aside = fitness.is_down()
+        self.membership.stands_aside = write_health.is_down()
             && (self.membership.stands_aside || !fit_brokers.is_empty())
-            && (fitness == Fitness::Failed
+            && (write_health == WriteHealth::Failed
                 || !partitions.any(|it| it.isr.contains(&start.node_id)));
-        self.directories.set_fitness(core.steady_ms(), image, watchdog.of_dirs(), fit_brokers);
+        self.directories.set_write_health(core.steady_ms(), image, watchdog.of_dirs(), fit_brokers);
         for topic_partition in offline.keys() {
             self.directories.watch(*topic_partition);
         }
@@ -549,7 +549,7 @@ impl Service for MembershipThread {
                 _,
             ) => {
                 // Nobody may hand partitions to this broker before it has been judged.
-                offline.set_fitness(Fitness::Doubtful);
+                offline.set_write_health(WriteHealth::Doubtful);
                 let on_ready = Some(on_ready);
                 let shards = Shards {
                     remote,

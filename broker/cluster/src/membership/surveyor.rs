@@ -1,5 +1,5 @@
-//! Carries the requests of the [`Survey`] to the other brokers, one broker at a time, and saves
-//! their answers in the data directory.
+//! Carries the requests of the [`RetentionCheck`] to the other brokers, one broker at a time, and
+//! saves their answers in the data directory.
 
 use std::io;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::Image;
 use ringlog_metadata::cluster::holds::Holds;
-use ringlog_metadata::cluster::survey::{Answers, SURVEY_FILE, Survey};
+use ringlog_metadata::cluster::survey::{Answers, RetentionCheck, SURVEY_FILE};
 use ringlog_net::link::{Destination, Link};
 use ringlog_shard::fs::DataDir;
 use ringlog_wire::Address;
@@ -27,9 +27,9 @@ struct Turn {
 }
 
 /// The survey, its connection and its file.
-pub struct Surveyor {
+pub struct RetentionChecker {
     pub link: Link,
-    survey: Survey,
+    survey: RetentionCheck,
     turn: Option<Turn>,
     /// Whether an answer has arrived since the holds were last computed.
     has_news: bool,
@@ -43,12 +43,12 @@ pub struct Surveyor {
     has_failed: bool,
 }
 
-impl Surveyor {
+impl RetentionChecker {
     /// `answers` are those in the file in `data`.
-    pub fn new(node_id: i32, data: DataDir, answers: Answers) -> Surveyor {
-        Surveyor {
+    pub fn new(node_id: i32, data: DataDir, answers: Answers) -> RetentionChecker {
+        RetentionChecker {
             link: Link::to_broker("settings", node_id),
-            survey: Survey::new(node_id, answers.clone()),
+            survey: RetentionCheck::new(node_id, answers.clone()),
             turn: None,
             has_news: true,
             published: Arc::new(Holds::before_survey()),
@@ -73,7 +73,8 @@ impl Surveyor {
         }
         let is_ready = self.link.poll(core, &cluster.resolver, self.turn.is_some());
         if is_ready && let Some(turn) = self.turn {
-            self.link.send(core, &describe_configs::API, TURN, |_| Survey::request(turn.broker));
+            self.link
+                .send(core, &describe_configs::API, TURN, |_| RetentionCheck::request(turn.broker));
         }
         if !is_due {
             return None;

@@ -1,5 +1,5 @@
-//! Finds out whether this broker [can write](Fitness) to each of its log directories, and if not,
-//! which other brokers can.
+//! Finds out whether this broker [can write](WriteHealth) to each of its log directories, and if
+//! not, which other brokers can.
 //!
 //! The other brokers are asked directly, with DescribeLogDirs, so this also works under Apache
 //! controllers. An Apache broker counts as fit if it answers.
@@ -14,7 +14,7 @@ use ringlog_dirs::log_dirs::{DOWN, LogDirs};
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::Image;
 use ringlog_metadata::cluster::directories::FitBrokers;
-use ringlog_metadata::cluster::fitness::{Fitness, Symptoms, Writes};
+use ringlog_metadata::cluster::write_health::{Symptoms, WriteHealth, Writes};
 use ringlog_net::link::{Destination, Link};
 use ringlog_partition::datadir::RESERVE;
 use ringlog_shard::fs::DataDir;
@@ -43,10 +43,10 @@ struct Disk {
     is_probing: bool,
     /// The kernel's count of the device's writes at the last tick.
     device_writes: Option<u64>,
-    fitness: Fitness,
+    write_health: WriteHealth,
 }
 
-/// The fitness of this broker and of the others.
+/// The write health of this broker and of the others.
 pub struct Watchdog {
     node_id: i32,
     /// By log directory.
@@ -66,7 +66,7 @@ impl Watchdog {
             symptoms: symptoms(),
             is_probing: false,
             device_writes: None,
-            fitness: Fitness::Fit,
+            write_health: WriteHealth::Fit,
         };
         let disks = (0..dirs).map(disk).collect();
         Watchdog {
@@ -79,13 +79,13 @@ impl Watchdog {
         }
     }
 
-    /// The fitness of each log directory.
-    pub fn of_dirs(&self) -> impl Iterator<Item = Fitness> {
-        self.disks.iter().map(|disk| disk.fitness)
+    /// The write health of each log directory.
+    pub fn of_dirs(&self) -> impl Iterator<Item = WriteHealth> {
+        self.disks.iter().map(|disk| disk.write_health)
     }
 
     /// The broker is as fit as its best directory.
-    pub fn fitness(&self) -> Fitness {
+    pub fn write_health(&self) -> WriteHealth {
         self.of_dirs().min_by_key(|it| *it as i8).unwrap_or_default()
     }
 
@@ -146,13 +146,13 @@ impl Watchdog {
         image: &Image,
         full: &BTreeSet<DirIndex>,
     ) {
-        let before = self.fitness();
+        let before = self.write_health();
         self.note_waits(dirs);
         // An idle broker writes nothing if no other broker or disk could take its place.
         let writes = image.brokers.len() > 1 || dirs.are_several();
         for (dir, (disk, log_dir)) in DirIndex::enumerate(self.disks.iter_mut().zip(&dirs.open)) {
-            disk.fitness = disk.symptoms.tick(log_dir.space.is_full() || full.contains(&dir));
-            log_dir.set_fit(disk.fitness == Fitness::Fit);
+            disk.write_health = disk.symptoms.tick(log_dir.space.is_full() || full.contains(&dir));
+            log_dir.set_fit(disk.write_health == WriteHealth::Fit);
             // Without the probe, a disk that has nothing to write would look fit.
             if !disk.is_probing {
                 disk.is_probing = true;
@@ -167,8 +167,8 @@ impl Watchdog {
                 core.blocking_on_disk(log_dir.disk, Queue::Unordered, job);
             }
         }
-        let fitness = self.fitness();
-        match fitness.problem() {
+        let write_health = self.write_health();
+        match write_health.problem() {
             same if same == before.problem() => {}
             Some(why) => tracing::warn!(
                 why,
@@ -178,7 +178,7 @@ impl Watchdog {
         }
         // If all directories are stalled, the cause may be a shard, and none is worse than another.
         for (own, log_dir) in self.of_dirs().zip(&dirs.open) {
-            let is_down = own.is_down() && !fitness.is_down();
+            let is_down = own.is_down() && !write_health.is_down();
             let dir = &log_dir.path;
             match (log_dir.set_down(is_down), is_down) {
                 (true, true) => tracing::error!(dir, "a log directory is offline: {DOWN}"),
@@ -240,7 +240,9 @@ impl Watchdog {
         let Some(peer) = self.peers.values_mut().find(|it| it.link.owns(conn)) else { return };
         let Some(response) = peer.link.received(core, bytes) else { return };
         let answer = peer.link.decode::<_, DescribeLogDirsResponse>(core, &response);
-        let is_fit = answer.as_ref().is_some_and(|it| Fitness::of_code(it.fitness) == Fitness::Fit);
+        let is_fit = answer
+            .as_ref()
+            .is_some_and(|it| WriteHealth::of_code(it.write_health) == WriteHealth::Fit);
         self.has_news |= is_fit != std::mem::replace(&mut peer.is_fit, is_fit);
         peer.unfit_dirs = answer.unwrap_or_default().unfit_dirs;
         peer.link.pause(core.now() + TICK);

@@ -6,8 +6,8 @@
 //! as lost until it works again. The controller then takes it out of the ISR, and moves the
 //! leadership if it led. Otherwise producers with acks=all would wait `replica.lag.time.max.ms`.
 //!
-//! A directory that [cannot be written](Fitness) has its replicas reported as lost too, but only
-//! where that makes the partition more available. So nothing moves when most disks are slow or
+//! A directory that [cannot be written](WriteHealth) has its replicas reported as lost too, but
+//! only where that makes the partition more available. So nothing moves when most disks are slow or
 //! full.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use ringlog_ids::DirIndex;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::assign_replicas_to_dirs::{Directory, Partition, Topic};
 
-use super::fitness::Fitness;
+use super::write_health::WriteHealth;
 use crate::broker_config::MOVE_RATE;
 use crate::image::NO_LEADER;
 use crate::topic_config::ConfigSources;
@@ -112,8 +112,8 @@ pub type FitBrokers = BTreeMap<i32, Vec<Uuid>>;
 /// How well one log directory works.
 #[derive(Clone, Copy, Default)]
 struct Condition {
-    fitness: Fitness,
-    /// Since when the directory has had this fitness, in milliseconds.
+    write_health: WriteHealth,
+    /// Since when the directory has had this write health, in milliseconds.
     since_ms: i64,
 }
 
@@ -121,12 +121,13 @@ impl Condition {
     /// Whether a partition becomes more available if its replica in this directory leaves the ISR.
     /// `successors` counts the other in-sync replicas that can write.
     fn is_worth_leaving(self, now_ms: i64, duty: Duty, successors: usize, min_isr: usize) -> bool {
-        let needed = match (self.fitness, duty) {
+        let needed = match (self.write_health, duty) {
             // The replica is broken, so any other one serves at least the consumers better.
-            (Fitness::Fit | Fitness::Doubtful | Fitness::Failed, _) | (_, Duty::OfflineLeader) => 1,
+            (WriteHealth::Fit | WriteHealth::Doubtful | WriteHealth::Failed, _)
+            | (_, Duty::OfflineLeader) => 1,
             (_, Duty::Leader) if now_ms - self.since_ms >= LASTING_MS => 1,
             // With too small an ISR, the writes that now wait for the disk would be refused.
-            (Fitness::Full | Fitness::Stalled, Duty::Leader | Duty::Follower) => min_isr,
+            (WriteHealth::Full | WriteHealth::Stalled, Duty::Leader | Duty::Follower) => min_isr,
         };
         successors >= needed
     }
@@ -168,27 +169,27 @@ impl Directories {
     }
 
     /// Notes which directories can be written, and which other brokers can write.
-    pub fn set_fitness(
+    pub fn set_write_health(
         &mut self,
         now_ms: i64,
         image: &Image,
-        of_dirs: impl Iterator<Item = Fitness>,
+        of_dirs: impl Iterator<Item = WriteHealth>,
         fit_brokers: FitBrokers,
     ) {
         self.fit_brokers = fit_brokers;
-        for (dir, fitness) in of_dirs.enumerate() {
-            let before = self.conditions[dir].fitness;
-            if fitness == before {
+        for (dir, write_health) in of_dirs.enumerate() {
+            let before = self.conditions[dir].write_health;
+            if write_health == before {
                 continue;
             }
-            self.conditions[dir] = Condition { fitness, since_ms: now_ms };
-            if fitness.problem().is_some() {
+            self.conditions[dir] = Condition { write_health, since_ms: now_ms };
+            if write_health.problem().is_some() {
                 for topic in image.topics.values() {
                     for &index in topic.partitions.keys() {
                         self.watch(TopicPartition { topic: topic.id, index });
                     }
                 }
-            } else if before == Fitness::Failed {
+            } else if before == WriteHealth::Failed {
                 // The logs get time to reopen on the disk that works again.
                 for watch in self.watched.values_mut() {
                     if let Watch::OfflineSince(since_ms) = watch {
@@ -231,7 +232,7 @@ impl Directories {
                 let is_fit = self.fit_brokers.get(id).is_some_and(|it| !it.contains(directory));
                 **id != self.node_id
                     && partition.isr.contains(id)
-                    && (is_fit || condition.fitness.problem().is_none())
+                    && (is_fit || condition.write_health.problem().is_none())
             };
             let should_leave = || {
                 let duty = if partition.leader != self.node_id {
@@ -247,7 +248,7 @@ impl Directories {
                 partition.isr.contains(&self.node_id)
                     && condition.is_worth_leaving(now_ms, duty, successors, min_isr)
             };
-            let stands_back = stands_back(condition.fitness, &topic.name, partition, recorded);
+            let stands_back = stands_back(condition.write_health, &topic.name, partition, recorded);
             match (is_offline(topic_partition), *watch) {
                 // It will not come back, so it must not be elected from outside the ISR either. The
                 // last eligible replica stays, or nobody would be elected when it is usable again.
@@ -315,15 +316,20 @@ impl Directories {
 }
 
 /// Whether a replica should leave its partition to the others, because of its directory's
-/// `fitness`.
-fn stands_back(fitness: Fitness, topic: &str, partition: &PartitionImage, recorded: Uuid) -> bool {
-    match fitness {
-        Fitness::Fit => false,
-        Fitness::Stalled | Fitness::Failed => true,
+/// `write_health`.
+fn stands_back(
+    write_health: WriteHealth,
+    topic: &str,
+    partition: &PartitionImage,
+    recorded: Uuid,
+) -> bool {
+    match write_health {
+        WriteHealth::Fit => false,
+        WriteHealth::Stalled | WriteHealth::Failed => true,
         // A leader that serves only reads is better than none.
         _ if partition.leader == NO_LEADER => false,
-        Fitness::Doubtful => recorded == DIRECTORY_LOST,
+        WriteHealth::Doubtful => recorded == DIRECTORY_LOST,
         // The coordinators go on writing into the margin of the disk.
-        Fitness::Full => !names::is_internal(topic),
+        WriteHealth::Full => !names::is_internal(topic),
     }
 }

@@ -7,7 +7,6 @@ pub mod balance;
 pub mod changes;
 pub mod directories;
 pub mod fair_queue;
-pub mod fitness;
 pub mod holds;
 pub mod membership;
 pub mod observer;
@@ -16,3 +15,4 @@ pub mod survey;
 #[cfg(test)]
 mod tests;
 pub mod throttle;
+pub mod write_health;

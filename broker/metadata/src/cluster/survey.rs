@@ -76,7 +76,7 @@ impl Answers {
 }
 
 /// The progress of the survey.
-pub struct Survey {
+pub struct RetentionCheck {
     node_id: i32,
     answers: Answers,
     /// The broker epoch in which each broker has answered in the current round.
@@ -88,10 +88,10 @@ pub struct Survey {
     awaited_since_ms: BTreeMap<i32, i64>,
 }
 
-impl Survey {
+impl RetentionCheck {
     /// A survey of broker `node_id` that continues from the `answers` of its earlier runs.
-    pub fn new(node_id: i32, answers: Answers) -> Survey {
-        Survey {
+    pub fn new(node_id: i32, answers: Answers) -> RetentionCheck {
+        RetentionCheck {
             node_id,
             answers,
             answered_epochs: BTreeMap::new(),

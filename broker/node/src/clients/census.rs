@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_config::{Config, ListenerId};
-use ringlog_metrics::snapshot::{ConnectionFigures, ListenerFigures};
+use ringlog_metrics::snapshot::{ConnectionMetrics, ListenerMetrics};
 use ringlog_wire::api::api_versions::ApiVersionsRequest;
 use ringlog_wire::message::Message;
 
@@ -21,7 +21,7 @@ pub type Software = (String, String);
 
 /// The counts of each listener, by its id.
 #[derive(Default)]
-pub struct Census(Vec<ListenerFigures>);
+pub struct Census(Vec<ListenerMetrics>);
 
 /// The software that the body of an ApiVersions request names (KIP-511).
 pub fn software_in(version: i16, body: &[u8]) -> Option<Box<Software>> {
@@ -33,17 +33,17 @@ pub fn software_in(version: i16, body: &[u8]) -> Option<Box<Software>> {
 }
 
 impl Census {
-    pub fn of(&mut self, ListenerId(id): ListenerId) -> &mut ListenerFigures {
-        self.0.resize(self.0.len().max(usize::from(id) + 1), ListenerFigures::default());
+    pub fn of(&mut self, ListenerId(id): ListenerId) -> &mut ListenerMetrics {
+        self.0.resize(self.0.len().max(usize::from(id) + 1), ListenerMetrics::default());
         &mut self.0[usize::from(id)]
     }
 
     /// The figures of a shard. `open` has an entry for each of its connections.
-    pub fn figures<'a>(
+    pub fn metrics<'a>(
         &self,
         config: &Config,
         open: impl ExactSizeIterator<Item = Option<&'a Software>>,
-    ) -> ConnectionFigures {
+    ) -> ConnectionMetrics {
         let counts = self.0.iter().copied().chain(std::iter::repeat(Default::default()));
         let by_listener = config.listeners.iter().map(|it| it.name.clone()).zip(counts).collect();
         let total = open.len();
@@ -57,6 +57,6 @@ impl Census {
         let mut by_software = BTreeMap::from_iter(named);
         let others = total - by_software.values().sum::<usize>();
         *by_software.entry((UNKNOWN.into(), UNKNOWN.into())).or_default() += others;
-        ConnectionFigures { by_listener, by_software }
+        ConnectionMetrics { by_listener, by_software }
     }
 }

@@ -11,7 +11,7 @@ use ringlog_api::table::{ListenerKind, Row};
 use ringlog_api::{Reply, Request, table};
 use ringlog_metrics::Refused;
 use ringlog_metrics::outcomes::may_be_fixed_limit;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_net::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
@@ -478,11 +478,17 @@ impl Clients {
     }
 
     /// Closes a connection whose client holds memory that others need. `why` says what it does.
-    pub fn evict(&mut self, cx: &mut Context<'_>, conn: ConnId, lack: Lack, why: &str) {
+    pub fn evict(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        resource: ExhaustedResource,
+        why: &str,
+    ) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         if !session.closing {
             session.closing = true;
-            cx.refused(lack, Fault::Client, &format_args!("{}, which {why}", session.client()));
+            cx.refused(resource, Fault::Client, &format_args!("{}, which {why}", session.client()));
             cx.core.abort(conn);
         }
     }
@@ -536,6 +542,6 @@ fn report_limit(cx: &mut Context<'_>, session: &Session<Slice>, key: i16, errors
     let Some(Row { api, .. }) = table::find(ListenerKind::Broker, key) else { return };
     if let Some(code) = errors.iter().find(|code| may_be_fixed_limit(api, **code)) {
         let what = format_args!("{} of {} with {}", api.name, session.client(), code.name());
-        cx.refused(Lack::FixedLimit, Fault::Client, &what);
+        cx.refused(ExhaustedResource::FixedLimit, Fault::Client, &what);
     }
 }

@@ -1,6 +1,6 @@
 //! Applies the [budget for unfinished requests](ringlog_net::input) to a shard's connections.
 
-use ringlog_metrics::refusals::Lack;
+use ringlog_metrics::refusals::ExhaustedResource;
 use ringlog_net::input::INPUT_SMALL;
 use ringlog_net::session::{Session, Stall};
 use ringlog_shard::ConnId;
@@ -47,7 +47,7 @@ impl Clients {
     fn close_unauthenticated_with_input(&mut self, cx: &mut Context<'_>) {
         let large = self.logins.unauthenticated().filter(|conn| self.input_of(*conn) > INPUT_SMALL);
         for conn in large.collect::<Vec<_>>() {
-            self.evict(cx, conn, Lack::RequestMemory, "has not logged in");
+            self.evict(cx, conn, ExhaustedResource::RequestMemory, "has not logged in");
         }
     }
 
@@ -84,7 +84,7 @@ impl Clients {
     /// Closes the [`ringlog_net::input::Input::slow_writers`]. To be called every second.
     pub fn close_slow_writers(&mut self, cx: &mut Context<'_>) {
         for conn in self.input.slow_writers(cx.core.now(), &mut self.sessions, budget(cx)) {
-            self.evict(cx, conn, Lack::RequestMemory, "sends its request too slowly");
+            self.evict(cx, conn, ExhaustedResource::RequestMemory, "sends its request too slowly");
         }
     }
 }

@@ -21,8 +21,8 @@ use ringlog_config::{Config, ListenerId};
 use ringlog_ids::ShardId;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::Refused;
-use ringlog_metrics::refusals::{Fault, Lack};
-use ringlog_metrics::snapshot::ConnectionFigures;
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::snapshot::ConnectionMetrics;
 use ringlog_metrics::waits::Waiting;
 use ringlog_net::fair::Rotation;
 use ringlog_net::input::Input;
@@ -65,8 +65,8 @@ pub struct Clients {
 
 impl Clients {
     /// The metrics of the connections. This visits all of them.
-    pub fn figures(&self, config: &Config) -> ConnectionFigures {
-        self.census.figures(config, self.sessions.values().map(|it| it.software.as_deref()))
+    pub fn metrics(&self, config: &Config) -> ConnectionMetrics {
+        self.census.metrics(config, self.sessions.values().map(|it| it.software.as_deref()))
     }
 
     /// Takes a new connection in, unless a limit is reached; says whether it did.
@@ -166,16 +166,16 @@ impl Clients {
     /// Counts and logs a rejected connection.
     fn count_rejected(&mut self, cx: &mut Context<'_>, peer: SocketAddr, why: Refused) {
         cx.counters.refused(why);
-        let (lack, fault) = match why {
+        let (resource, fault) = match why {
             Refused::Connections => (cx.shared.connections.limit().1, Fault::Broker),
-            Refused::Address => (Lack::AddressConnections, Fault::Client),
-            Refused::Rate => (Lack::ConnectionRate, Fault::Broker),
-            Refused::AddressRate => (Lack::ConnectionRate, Fault::Client),
+            Refused::Address => (ExhaustedResource::AddressConnections, Fault::Client),
+            Refused::Rate => (ExhaustedResource::ConnectionRate, Fault::Broker),
+            Refused::AddressRate => (ExhaustedResource::ConnectionRate, Fault::Client),
             Refused::Stopping | Refused::Protocol | Refused::UnackedFailed => {
                 return tracing::debug!(%peer, why = why.name(), "connection refused");
             }
         };
-        cx.refused(lack, fault, &peer.ip());
+        cx.refused(resource, fault, &peer.ip());
     }
 
     /// Bytes have arrived.
@@ -216,7 +216,7 @@ impl Clients {
             cx.readers.closed(conn);
             if why.is_unsupported_certificate() {
                 let whom = format_args!("{} ({why})", session.peer.ip());
-                cx.refused(Lack::FixedLimit, Fault::Client, &whom);
+                cx.refused(ExhaustedResource::FixedLimit, Fault::Client, &whom);
             }
             if matches!(why, CloseReason::Tls(_)) && cx.log_limiter.allow() {
                 tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");

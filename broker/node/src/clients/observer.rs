@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metrics::outcomes::{Failing, LATE, Symptom, Watched};
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_net::session::Started;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{fetch, produce};
@@ -64,7 +64,7 @@ impl Observer {
         }
         let failed_accepts = cx.core.stats().connections_refused;
         for _ in std::mem::replace(&mut self.failed_accepts, failed_accepts)..failed_accepts {
-            cx.refused(Lack::Descriptors, Fault::Broker, &"new connections");
+            cx.refused(ExhaustedResource::Descriptors, Fault::Broker, &"new connections");
         }
     }
 

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ringlog_metrics::refusals::Lack;
+use ringlog_metrics::refusals::ExhaustedResource;
 use ringlog_net::session::Session;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
@@ -67,7 +67,12 @@ impl Clients {
         self.output.uncounted += bytes;
         if self.output.uncounted > cx.account.total() / 32 {
             while let Some(conn) = self.over_budget(cx) {
-                self.evict(cx, conn, Lack::ResponseMemory, "has the most unread responses");
+                self.evict(
+                    cx,
+                    conn,
+                    ExhaustedResource::ResponseMemory,
+                    "has the most unread responses",
+                );
             }
             self.count_output(cx);
         }
@@ -115,7 +120,7 @@ impl Clients {
             }
         }
         for conn in stuck {
-            self.evict(cx, conn, Lack::ResponseMemory, "does not read its responses");
+            self.evict(cx, conn, ExhaustedResource::ResponseMemory, "does not read its responses");
         }
     }
 

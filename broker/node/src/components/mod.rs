@@ -22,7 +22,7 @@ use ringlog_dirs::scheduler::Class;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::Delta;
 use ringlog_metrics::offline::Cause;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_partition::replica::{Advanced, WaitsFor};
 use ringlog_partition::slab::{DiskWorkKey, ForwardKey, LogKey, Slab};
 use ringlog_shard::Queue;
@@ -446,13 +446,17 @@ impl Components {
             Some(Forwarder::Client { to, after, .. }) => {
                 if result == Err(Failure::Backlog) {
                     let whom = format_args!("a client's {} request", to.api.name);
-                    cx.refused(Lack::ControllerQueue, Fault::Client, &whom);
+                    cx.refused(ExhaustedResource::ControllerQueue, Fault::Client, &whom);
                 }
                 self.carry_out(cx, to, after(cx.metadata, envelope, result));
             }
             Some(Forwarder::AutoCreation { names, .. }) => {
                 if result == Err(Failure::Backlog) {
-                    cx.refused(Lack::ControllerQueue, Fault::Client, &"a client's new topic");
+                    cx.refused(
+                        ExhaustedResource::ControllerQueue,
+                        Fault::Client,
+                        &"a client's new topic",
+                    );
                 }
                 for name in &names {
                     self.auto_creations.remove(name);

@@ -25,7 +25,7 @@ use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_metrics::bucket::Asked;
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_metrics::{Counters, Refused, TopicCounters};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::bucket::{Answer, Request};
@@ -189,14 +189,23 @@ impl<'a> Context<'a> {
     }
 
     /// Reports that `whom` was refused for lack of a resource.
-    pub fn refused(&mut self, lack: Lack, fault: Fault, whom: &dyn std::fmt::Display) {
-        self.counters.refusals.note(self.core.steady_ms(), lack, fault, whom);
+    pub fn refused(
+        &mut self,
+        resource: ExhaustedResource,
+        fault: Fault,
+        whom: &dyn std::fmt::Display,
+    ) {
+        self.counters.refusals.note(self.core.steady_ms(), resource, fault, whom);
     }
 
     /// Reports that a request exceeds a fixed limit. The line about its closed connection names the
     /// client.
     pub fn report_too_large(&mut self, why: &dyn std::fmt::Display) {
-        self.refused(Lack::FixedLimit, Fault::Client, &format_args!("a request ({why})"));
+        self.refused(
+            ExhaustedResource::FixedLimit,
+            Fault::Client,
+            &format_args!("a request ({why})"),
+        );
     }
 
     /// Reserves the file descriptors that this many open logs need.

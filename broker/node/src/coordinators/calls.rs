@@ -16,7 +16,7 @@ use ringlog_api::ReplyTo;
 use ringlog_api::outcome::{CoordinatorAnswers, CoordinatorCall, Weight};
 use ringlog_coordinators::{ANSWER_BYTES_MAX, Answer, CoordinatorRequest};
 use ringlog_metadata::TopicPartition;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_partition::slab::{CoordinatorCallKey, Slab};
 use ringlog_wire::error::ErrorCode;
 
@@ -143,7 +143,11 @@ impl CoordinatorCalls {
         };
         let is_listing = matches!(call.weight, Weight::Listing(_));
         if is_listing && self.listings.len() >= QUEUED_MAX {
-            cx.refused(Lack::CallMemory, Fault::Broker, &"a list of groups or transactions");
+            cx.refused(
+                ExhaustedResource::CallMemory,
+                Fault::Broker,
+                &"a list of groups or transactions",
+            );
             let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.subrequests.len()];
             return cx.respond(Responder { to, respond: call.respond }, refused);
         }
@@ -222,7 +226,7 @@ impl CoordinatorCalls {
             }
             if call.gathering.is_cut {
                 let whom = "a request that describes too many groups or transactions at once";
-                cx.refused(Lack::ResponseMemory, Fault::Client, &whom);
+                cx.refused(ExhaustedResource::ResponseMemory, Fault::Client, &whom);
             }
             cx.respond(call.client, call.gathering.answers);
         }

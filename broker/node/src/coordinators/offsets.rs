@@ -6,7 +6,7 @@
 
 use ringlog_coordinators::{Answer, Event, Ticket, TypedRequest, group, txn};
 use ringlog_metadata::internal_topics::Kind;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_partition::replica::Guard;
 use ringlog_partition::slab::{CallerKey, LogKey, OffsetCommitKey};
 use ringlog_wire::error::ErrorCode;
@@ -53,7 +53,7 @@ impl Coordinators {
             Err(code) => {
                 if code == ErrorCode::CoordinatorLoadInProgress {
                     let whom = format_args!("the transactions of the group {}", request.group_id);
-                    cx.refused(Lack::Transactions, Fault::Broker, &whom);
+                    cx.refused(ExhaustedResource::Transactions, Fault::Broker, &whom);
                 }
                 return self.answer_caller(cx, ticket, Err(code));
             }

@@ -2,7 +2,7 @@
 
 use ringlog_coordinators::memory::{Reason, Refusal};
 use ringlog_metadata::internal_topics::Kind;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 
 use super::Coordinators;
 use crate::context::Context;
@@ -54,16 +54,18 @@ impl Coordinators {
     /// Reports the refusal of the last step, if it had one.
     pub(super) fn report_refusal(&self, cx: &mut Context<'_>) {
         let Some(Refusal { kind, name, reason }) = self.memory.take_refusal() else { return };
-        let (lack, fault) = match reason {
-            Reason::GroupTooLarge => (Lack::CoordinatorMemory, Fault::Client),
-            Reason::TooManyPartitions => (Lack::FixedLimit, Fault::Client),
-            Reason::Full | Reason::ReserveUsedUp => (Lack::CoordinatorMemory, Fault::Broker),
+        let (resource, fault) = match reason {
+            Reason::GroupTooLarge => (ExhaustedResource::CoordinatorMemory, Fault::Client),
+            Reason::TooManyPartitions => (ExhaustedResource::FixedLimit, Fault::Client),
+            Reason::Full | Reason::ReserveUsedUp => {
+                (ExhaustedResource::CoordinatorMemory, Fault::Broker)
+            }
         };
         let what = match kind {
             Kind::Groups => "the group",
             Kind::Transactions => "the transactional id",
             Kind::Shares => "a share partition of the group",
         };
-        cx.refused(lack, fault, &format_args!("{what} {name} ({reason})"));
+        cx.refused(resource, fault, &format_args!("{what} {name} ({reason})"));
     }
 }

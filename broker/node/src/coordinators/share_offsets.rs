@@ -18,7 +18,7 @@ use ringlog_coordinators::group::share;
 use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest, StateResult};
 use ringlog_coordinators::{Answer, TypedRequest};
 use ringlog_metadata::TopicPartition;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_partition::slab::{ShareOffsetsKey, Slab};
 use ringlog_wire::ErrorCode;
 
@@ -81,7 +81,11 @@ impl ShareOffsetCalls {
     /// Takes a client's request, which starts when it is its turn.
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: ShareOffsetsCall) {
         if self.queued.len() >= QUEUED_MAX {
-            cx.refused(Lack::CallMemory, Fault::Broker, &"a request for share groups' offsets");
+            cx.refused(
+                ExhaustedResource::CallMemory,
+                Fault::Broker,
+                &"a request for share groups' offsets",
+            );
             let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.groups.len()];
             return cx.respond(Responder { to, respond: call.respond }, refused);
         }
@@ -156,7 +160,7 @@ impl ShareOffsetCalls {
             Err(code) => Err(code),
             Ok(_) if call.entries + entries > ENTRIES_MAX => {
                 cx.refused(
-                    Lack::CallMemory,
+                    ExhaustedResource::CallMemory,
                     Fault::Client,
                     &"a request for too many share partitions",
                 );

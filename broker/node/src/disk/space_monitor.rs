@@ -87,7 +87,7 @@ impl SpaceMonitor {
 
     fn report(&mut self, cx: &Context<'_>, is_full: bool) {
         let LogDir { path: dir, space, .. } = &cx.shared.dirs.open[self.dir];
-        let free_bytes = space.figures().free_bytes;
+        let free_bytes = space.metrics().free_bytes;
         let advice = Cause::DiskFull.advice();
         match (is_full, self.shortage_ticks) {
             (true, 0) => tracing::error!(free_bytes, dir, "producers are refused: {advice}"),

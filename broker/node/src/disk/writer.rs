@@ -15,7 +15,7 @@ use ringlog_dirs::log_dirs::Growth;
 use ringlog_dirs::scheduler::{Class, Ticket};
 use ringlog_ids::DirIndex;
 use ringlog_metrics::log_dirs::saturation_warning;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_metrics::{DiskBegun, DiskKindOf};
 use ringlog_partition::slab::{DiskWorkKey, LogKey};
 use ringlog_shard::Queue;
@@ -285,7 +285,11 @@ impl DiskWriter {
     ) {
         let error = result.as_ref().err().map(|error| error.kind);
         if error == Some(DiskErrorKind::NoDescriptors) && !cx.metadata.stopping {
-            cx.refused(Lack::Descriptors, Fault::Broker, &"the files of its partitions");
+            cx.refused(
+                ExhaustedResource::Descriptors,
+                Fault::Broker,
+                &"the files of its partitions",
+            );
             self.retries.push((dir, token, job));
             return;
         }

@@ -43,7 +43,7 @@ impl Outages {
 
     /// Whether a partition's volume has room for more than a few writes.
     fn has_space(&self, cx: &Context<'_>, topic_partition: TopicPartition) -> bool {
-        let free_bytes = |dir: DirIndex| cx.shared.dirs.open[dir].space.figures().free_bytes;
+        let free_bytes = |dir: DirIndex| cx.shared.dirs.open[dir].space.metrics().free_bytes;
         cx.shared.dirs.dir_of(topic_partition).is_some_and(|dir| free_bytes(dir) >= SPACE_BYTES_MIN)
     }
 

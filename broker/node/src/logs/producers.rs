@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_partition::slab::LogKey;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
@@ -66,7 +66,12 @@ impl ProducerUpkeep {
             cx.counters.producers_evicted += evicted;
             let whom = format_args!("the idle producers of {}", log.dir().display());
             let now_ms = cx.core.steady_ms();
-            cx.counters.refusals.note(now_ms, Lack::ProducerMemory, Fault::Client, &whom);
+            cx.counters.refusals.note(
+                now_ms,
+                ExhaustedResource::ProducerMemory,
+                Fault::Client,
+                &whom,
+            );
         }
         let count = log.producers().count();
         let before = std::mem::replace(&mut replica.producers_counted, count);

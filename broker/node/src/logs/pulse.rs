@@ -1,11 +1,11 @@
-//! A shard's part in handing over the partitions of a [stalled](ringlog_metadata::cluster::fitness)
-//! broker.
+//! A shard's part in handing over the partitions of a
+//! [stalled](ringlog_metadata::cluster::write_health) broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_cluster::membership::handle::MembershipMessage;
 use ringlog_ids::DirIndex;
-use ringlog_metadata::cluster::fitness::Writes;
+use ringlog_metadata::cluster::write_health::Writes;
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::topics::PartitionLocation;

@@ -30,7 +30,7 @@ use ringlog_api::fetch::{
 use ringlog_api::{ReplyTo, Request, fetch};
 use ringlog_ids::ShardId;
 use ringlog_metadata::Isolation;
-use ringlog_metrics::snapshot::FetchFigures;
+use ringlog_metrics::snapshot::FetchMetrics;
 use ringlog_partition::fetch_session::Sessions;
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::{Advanced, SessionWatcher, TopicName, Watcher};
@@ -261,10 +261,10 @@ pub struct Fetches {
 
 impl Fetches {
     /// The metrics.
-    pub fn figures(&self) -> FetchFigures {
+    pub fn metrics(&self) -> FetchMetrics {
         let sessions = self.sessions.count() as u64;
         let evictions = self.sessions.evictions;
-        FetchFigures { sessions, evictions, of_followers: self.of_followers }
+        FetchMetrics { sessions, evictions, of_followers: self.of_followers }
     }
 
     /// The earliest time by which a consumer that is still waiting has asked for its response.

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use ringlog_api::pieces::{Cutter, Joiner, List, PIECE};
 use ringlog_api::{Reply, ReplyTo, Request};
 use ringlog_metadata::access::Principal;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::DecodeError;
@@ -177,7 +177,11 @@ impl LongRequests {
                 to.api.name,
                 response_bytes_max(cx) >> 20
             );
-            cx.refused(Lack::CallMemory, Fault::Client, &format_args!("{principal} at {peer}"));
+            cx.refused(
+                ExhaustedResource::CallMemory,
+                Fault::Client,
+                &format_args!("{principal} at {peer}"),
+            );
             cx.close(conn, why);
         } else if let Some(whole) = long.response.add(*to, &long.request, reply) {
             if whole.bytes.len() > SMALL_BYTES_MAX {

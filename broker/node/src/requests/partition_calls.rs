@@ -17,7 +17,7 @@ use ringlog_coordinators::Markers;
 use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::{Advanced, Partition, Role};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
@@ -496,7 +496,11 @@ impl PartitionCalls {
         let producers = partition.log.producers();
         *told += producers.count();
         if *told > PRODUCERS_LISTED_MAX {
-            cx.refused(Lack::CallMemory, Fault::Client, &"a DescribeProducers request");
+            cx.refused(
+                ExhaustedResource::CallMemory,
+                Fault::Client,
+                &"a DescribeProducers request",
+            );
             return Err(ErrorCode::UnknownServerError);
         }
         let mut found: Vec<_> =

@@ -33,7 +33,7 @@ use ringlog_metadata::access::{Operation, Resource};
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{TopicPartition, names};
 use ringlog_metrics::Refused;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_metrics::waits::Wait;
 use ringlog_partition::condition::Condition;
 use ringlog_partition::gather::{ByShard, Gathers};
@@ -319,7 +319,7 @@ fn waits_only_for_working_disks(cx: &Context<'_>, pending: &PendingProduce) -> b
             && dir.is_some_and(|dir| !cx.shared.dirs.open[dir].is_down())
     };
     matches!(pending.to, Requester::Client(_))
-        && !cx.metadata.offline.fitness().is_down()
+        && !cx.metadata.offline.write_health().is_down()
         && ids.zip(&pending.entries).filter(|(_, entry)| !entry.done).all(is_local)
 }
 
@@ -841,7 +841,12 @@ impl Produces {
         let reserved = reserve_disk_space(log_dir, space, header.size());
         if reserved.is_err() && log_dir.space.is_full() {
             let whom = format_args!("the producers of {}", replica.partition.topic.name);
-            cx.counters.refusals.note(cx.core.steady_ms(), Lack::DiskSpace, Fault::Broker, &whom);
+            cx.counters.refusals.note(
+                cx.core.steady_ms(),
+                ExhaustedResource::DiskSpace,
+                Fault::Broker,
+                &whom,
+            );
         }
         let sequences = &mut self.refused_sequences;
         let steady_ms = cx.core.steady_ms();
@@ -1028,10 +1033,14 @@ impl Produces {
         let topics = [self.refused_sequences.expire(now_ms), self.gaps.expire(now_ms)];
         for id in topics.into_iter().flatten() {
             let name = cx.metadata.topics.with_id(id).map_or("a deleted topic", |it| &it.name.name);
-            cx.refused(Lack::RefusedBatches, Fault::Client, &format!("the producers of {name}"));
+            cx.refused(
+                ExhaustedResource::RefusedBatches,
+                Fault::Client,
+                &format!("the producers of {name}"),
+            );
         }
         if let Some(principal) = self.unknown.expire(now_ms) {
-            cx.refused(Lack::RefusedBatches, Fault::Client, &principal);
+            cx.refused(ExhaustedResource::RefusedBatches, Fault::Client, &principal);
         }
     }
 

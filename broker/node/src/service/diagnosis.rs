@@ -18,14 +18,18 @@ use crate::message::ShardMessage;
 use crate::service::snapshot::snapshot;
 
 /// A survey of all shards that is in progress.
-struct Survey {
+struct PendingDiagnosis {
     answers: Receiver<Snapshot>,
     snapshots: Vec<Snapshot>,
     deadline: Instant,
 }
 
-impl Survey {
-    fn begin(cx: &mut Context<'_>, clients: &Clients, components: &mut Components) -> Survey {
+impl PendingDiagnosis {
+    fn begin(
+        cx: &mut Context<'_>,
+        clients: &Clients,
+        components: &mut Components,
+    ) -> PendingDiagnosis {
         let (to, answers) = channel();
         let own = cx.metadata.shard;
         for shard in ShardId::all(cx.shared.config.shards).filter(|shard| *shard != own) {
@@ -33,14 +37,14 @@ impl Survey {
             cx.outbox.post_to_other(cx.core, shard, ShardMessage::Query(query));
         }
         let snapshots = vec![snapshot(cx, clients, components, Detail::Health)];
-        Survey { answers, snapshots, deadline: cx.core.now() + SNAPSHOT_TIMEOUT }
+        PendingDiagnosis { answers, snapshots, deadline: cx.core.now() + SNAPSHOT_TIMEOUT }
     }
 }
 
 /// One shard's view of the whole broker's health.
 #[derive(Default)]
 pub struct Diagnosis {
-    survey: Option<Survey>,
+    survey: Option<PendingDiagnosis>,
     findings: Findings,
     fresh_until: Option<Instant>,
 }
@@ -59,8 +63,10 @@ impl Diagnosis {
         let now = cx.core.now();
         if self.fresh_until.is_none_or(|until| now >= until) {
             let shards = cx.shared.config.shards;
-            let mut survey =
-                self.survey.take().unwrap_or_else(|| Survey::begin(cx, clients, components));
+            let mut survey = self
+                .survey
+                .take()
+                .unwrap_or_else(|| PendingDiagnosis::begin(cx, clients, components));
             survey.snapshots.extend(survey.answers.try_iter());
             if survey.snapshots.len() < shards && now < survey.deadline {
                 self.survey = Some(survey);

@@ -9,9 +9,9 @@ use ringlog_ids::ShardId;
 use ringlog_metadata::cluster::availability::Unavailable;
 use ringlog_metadata::{Isolation, TopicPartition};
 use ringlog_metrics::groups::GroupQuery;
-use ringlog_metrics::snapshot::{Figures, HeldBack, MemoryUse, ReplicaCounts, ReplicaSize};
+use ringlog_metrics::snapshot::{HeldBack, MemoryUse, ReplicaCounts, ReplicaSize, ShardMetrics};
 use ringlog_metrics::{
-    Detail, DiskKindOf, PartitionFigures, Snapshot, TopicCounters, TopicFigures, Totals,
+    Detail, DiskKindOf, PartitionMetrics, Snapshot, TopicCounters, TopicMetrics, Totals,
 };
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::Uuid;
@@ -63,14 +63,14 @@ pub fn snapshot(
     };
     let stalled = stalled_tiers(cx).map(|(why, dir)| (why.clone(), dir.display().to_string()));
     let stalled_tiers = Vec::from_iter(stalled);
-    let figures = match detail {
+    let metrics = match detail {
         Detail::Health => None,
         Detail::All { partitions_max } => {
-            let mut figures = figures(cx, clients, components, partitions_max);
-            figures.partitions_offline += logs_opening + logs_failed;
-            figures.replication.leaderless = unavailable.leaderless.partitions.count() as u64;
-            figures.tier.stalled = stalled_tiers.len() as u64;
-            Some(Box::new(figures))
+            let mut metrics = metrics(cx, clients, components, partitions_max);
+            metrics.partitions_offline += logs_opening + logs_failed;
+            metrics.replication.leaderless = unavailable.leaderless.partitions.count() as u64;
+            metrics.tier.stalled = stalled_tiers.len() as u64;
+            Some(Box::new(metrics))
         }
     };
     let own = cx.metadata.image.brokers.get(&cx.shared.config.node_id);
@@ -102,16 +102,16 @@ pub fn snapshot(
         waits: [clients.waits(cx), components.produces.waits(cx)].concat(),
         unavailable,
         configuration_problems: cx.metadata.configuration_problems(),
-        log_dirs: cx.shared.dirs.figures(),
+        log_dirs: cx.shared.dirs.metrics(),
         damaged_objects: damaged_objects(cx),
-        shortages: cx.counters.refusals.figures(cx.core.steady_ms()),
+        shortages: cx.counters.refusals.metrics(cx.core.steady_ms()),
         failing: if is_first { cx.shared.outcomes().lasting(cx.core.now()) } else { Vec::new() },
         connection_warnings: if is_first { cx.shared.connections.warnings() } else { Vec::new() },
         hanging_transactions: components.partition_calls.settlements.hanging(cx),
         recently_settled: components.partition_calls.settlements.recently_settled(cx),
         recently_forgotten: components.partition_calls.settlements.recently_forgotten(cx),
         on_low_space: on_low_space(cx),
-        figures,
+        metrics,
     }
 }
 
@@ -178,7 +178,7 @@ fn partitions_warning(cx: &Context<'_>) -> Option<String> {
 }
 
 fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
-    let is_low = Vec::from_iter(cx.shared.dirs.open.iter().map(|dir| dir.space.figures().is_low()));
+    let is_low = Vec::from_iter(cx.shared.dirs.open.iter().map(|dir| dir.space.metrics().is_low()));
     if !is_low.contains(&true) {
         return Vec::new();
     }
@@ -191,21 +191,21 @@ fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
     sizes.collect()
 }
 
-fn figures(
+fn metrics(
     cx: &mut Context<'_>,
     clients: &Clients,
     components: &mut Components,
     partitions_max: usize,
-) -> Figures {
+) -> ShardMetrics {
     let counters = &cx.counters;
-    let mut figures = Figures {
+    let mut metrics = ShardMetrics {
         core: cx.core.stats(),
         copied: counters.copied,
         apis: counters.apis.clone(),
         errors: counters.errors.clone(),
         disk: counters.disk.to_vec(),
-        connections: clients.figures(&cx.shared.config),
-        fetches: components.fetches.figures(),
+        connections: clients.metrics(&cx.shared.config),
+        fetches: components.fetches.metrics(),
         connections_closed: counters.connections_closed,
         connections_refused: counters.connections_refused.to_vec(),
         held_back: HeldBack {
@@ -226,21 +226,21 @@ fn figures(
         partitions_online: 0,
         partitions_offline: 0,
         tier_reads: counters.tier_reads,
-        shares: components.shares.partitions.figures(cx),
+        shares: components.shares.partitions.metrics(cx),
         topics: Vec::new(),
         gone: counters.gone,
         partitions: Vec::new(),
     };
-    let cached = walk_logs(cx, &components.lifecycle.outages, &mut figures, partitions_max);
-    figures.memory = memory(cx, components, cached);
-    figures
+    let cached = walk_logs(cx, &components.lifecycle.outages, &mut metrics, partitions_max);
+    metrics.memory = memory(cx, components, cached);
+    metrics
 }
 
 /// Adds the figures of every log; says how many bytes of chunks are cache.
 fn walk_logs(
     cx: &Context<'_>,
     outages: &Outages,
-    figures: &mut Figures,
+    metrics: &mut ShardMetrics,
     partitions_max: usize,
 ) -> u64 {
     let mut cached = 0;
@@ -250,19 +250,19 @@ fn walk_logs(
         let partition = &replica.partition;
         cached += partition.log.clean_bytes();
         if replica.deleted {
-            figures.gone.add(&replica.counts);
+            metrics.gone.add(&replica.counts);
             continue;
         }
         by_topic.entry(replica.topic_partition.topic).or_default().add(&replica.counts);
         if partition.log.is_failed() || outages.contains(replica.topic_partition) {
-            figures.partitions_offline += usize::from(!partition.log.is_failed());
+            metrics.partitions_offline += usize::from(!partition.log.is_failed());
             continue;
         }
-        figures.partitions_online += 1;
-        figures.replication.add(partition);
-        figures.tier.add_replica(partition);
-        if figures.partitions.len() < partitions_max {
-            figures.partitions.push(PartitionFigures {
+        metrics.partitions_online += 1;
+        metrics.replication.add(partition);
+        metrics.tier.add_replica(partition);
+        if metrics.partitions.len() < partitions_max {
+            metrics.partitions.push(PartitionMetrics {
                 topic: partition.topic.clone(),
                 index: partition.index,
                 end_offset: partition.log.end_offset(),
@@ -276,9 +276,9 @@ fn walk_logs(
     for (id, counters) in by_topic {
         match cx.metadata.topics.with_id(id) {
             Some(topic) => {
-                figures.topics.push(TopicFigures { name: topic.name.clone(), counters });
+                metrics.topics.push(TopicMetrics { name: topic.name.clone(), counters });
             }
-            None => figures.gone.add(&counters),
+            None => metrics.gone.add(&counters),
         }
     }
     cached

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use ringlog_coordinators::share::session::Memory;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 
 use crate::context::Context;
 use crate::memory::account::{Account, Charge, Use};
@@ -34,7 +34,7 @@ impl Holders {
         let own = self.0.get(client).map_or(0, |bytes| bytes.load(Relaxed));
         let holds_most = 2 * own >= cx.account.used(Use::Sessions);
         let fault = if holds_most { Fault::Client } else { Fault::Broker };
-        cx.refused(Lack::SessionMemory, fault, &client);
+        cx.refused(ExhaustedResource::SessionMemory, fault, &client);
     }
 
     /// Forgets the clients that hold nothing.

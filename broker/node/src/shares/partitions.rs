@@ -17,7 +17,7 @@ use ringlog_coordinators::share::state::{ShareKey, StateError, StateResult};
 use ringlog_ids::ShardId;
 use ringlog_metadata::group_config::{OffsetReset, ShareSettings};
 use ringlog_metadata::{Isolation, TopicPartition};
-use ringlog_metrics::shares::ShareFigures;
+use ringlog_metrics::shares::ShareMetrics;
 use ringlog_partition::slab::{LogKey, SharePartitionKey, ShareRequestKey, Slab, next_key};
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_wire::ErrorCode;
@@ -565,12 +565,12 @@ impl SharePartitions {
     }
 
     /// The metrics.
-    pub fn figures(&self, cx: &Context<'_>) -> ShareFigures {
+    pub fn metrics(&self, cx: &Context<'_>) -> ShareMetrics {
         let in_flight = self.all.keys().filter_map(|key| match &self.all.get(key)?.stage {
             Stage::Ready(machine) => Some(machine.in_flight().end - machine.in_flight().start),
             _ => None,
         });
-        ShareFigures {
+        ShareMetrics {
             records: self.tally,
             partitions: self.all.len() as u64,
             in_flight: in_flight.fold(0, i64::saturating_add) as u64,

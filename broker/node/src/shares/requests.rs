@@ -16,7 +16,7 @@ use ringlog_coordinators::share::session::{Memory, Session, Update, Updated};
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::group_config::ShareSettings;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_partition::gather::ByShard;
 use ringlog_partition::slab::{SharePartitionKey, ShareRequestKey, Slab, next_key};
 use ringlog_partition::tier::read_cache::EXPECTED_MS;
@@ -171,7 +171,7 @@ impl ShareRequests {
                 let session = sessions.open(group, member, limit, client, memory);
                 if session.is_err() {
                     cx.refused(
-                        Lack::ShareSessions,
+                        ExhaustedResource::ShareSessions,
                         Fault::Broker,
                         &format_args!("the group {group}"),
                     );

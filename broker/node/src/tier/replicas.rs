@@ -135,7 +135,7 @@ impl TieredReplicas {
             return;
         }
         self.knows_owner = cx.shared.tier.generation().is_some();
-        let answers = cx.shared.tier.traffic.figures().requests.iter().sum();
+        let answers = cx.shared.tier.traffic.metrics().requests.iter().sum();
         let goes_well = cx.shared.status.lock().bucket.iter().all(|it| it.problem.is_none());
         let answers_before = std::mem::replace(&mut self.early_answers, answers);
         if answers_before < answers && goes_well {

@@ -91,7 +91,7 @@ fn report(cx: &Context<'_>, ownership: &Ownership, janitor: &Janitor) {
         (None, _) => janitor.problem().map(|problem| format!("{problem}.")),
     };
     let is_usable = ownership.generation().is_some() && ownership.problem().is_none();
-    let traffic = cx.shared.tier.traffic.figures();
+    let traffic = cx.shared.tier.traffic.metrics();
     let status = BucketStatus { is_usable, problem: problem.clone(), traffic };
     let before = cx.shared.status.lock().bucket.replace(status).unwrap_or_default();
     let url = &cx.shared.config.tier.url;

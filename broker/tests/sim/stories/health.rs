@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use ringlog_console::health;
-use ringlog_console::health::Survey;
+use ringlog_console::health::BrokerSnapshot;
 use ringlog_shard::sim;
 use tracing::Dispatch;
 use tracing::subscriber::NoSubscriber;
@@ -56,7 +56,7 @@ pub fn assert_logged(lines: &[String], words: &[&str]) {
     assert!(lines.iter().any(is_match), "no line has {words:?}:\n{}", lines.concat());
 }
 
-pub async fn survey(story: &Story, id: i32) -> Survey {
+pub async fn survey(story: &Story, id: i32) -> BrokerSnapshot {
     let finish = story.broker(id).with_server(|server| server.begin_survey());
     sim::sleep(POLL).await;
     finish()

@@ -50,7 +50,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use controller::{Controller, OwnController};
-use ringlog_console::health::Survey;
+use ringlog_console::health::BrokerSnapshot;
 use ringlog_metadata::{Fold, Image, PartitionImage};
 use ringlog_metrics::report;
 use ringlog_shard::sim::{self, Crash};
@@ -284,7 +284,7 @@ impl Story {
 
     /// The value of a metric without labels on a broker's `/metrics` page.
     pub async fn metric(&self, broker: i32, name: &str) -> u64 {
-        let Survey { snapshots, status, .. } = health::survey(self, broker).await;
+        let BrokerSnapshot { snapshots, status, .. } = health::survey(self, broker).await;
         let process = ringlog_shard::process::stats();
         let info = report::ProcessInfo {
             process,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringlog_console::health::findings;
-use ringlog_metrics::snapshot::Figures;
+use ringlog_metrics::snapshot::ShardMetrics;
 use ringlog_shard::sim::{self, DiskFault};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
@@ -176,8 +176,8 @@ fn refused_and_repeated_batches_take_no_disk_space() {
     });
 }
 
-async fn figures(story: &Story) -> Box<Figures> {
-    survey(story, 1).await.snapshots.remove(0).figures.unwrap()
+async fn metrics(story: &Story) -> Box<ShardMetrics> {
+    survey(story, 1).await.snapshots.remove(0).metrics.unwrap()
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn latencies_include_the_wait_behind_earlier_requests() {
         story.produce("orders", "first").await;
         // The second request is held behind a fetch, and only its response behind a write.
         for api in [fetch::API, produce::API] {
-            let before = figures(&story).await;
+            let before = metrics(&story).await;
             let mut client = story.connect(1);
             let began = sim::elapsed();
             if api == fetch::API {
@@ -203,9 +203,9 @@ fn latencies_include_the_wait_behind_earlier_requests() {
             }
             client.receive::<MetadataResponse>(&metadata::API, 12).await.unwrap();
             let measured = (sim::elapsed() - began).as_secs_f64();
-            let after = figures(&story).await;
+            let after = metrics(&story).await;
             for key in [api.key, metadata::API.key] {
-                let sum = |it: &Figures| it.apis[key as usize].latency.sum_seconds();
+                let sum = |it: &ShardMetrics| it.apis[key as usize].latency.sum_seconds();
                 let exported = sum(&after) - sum(&before);
                 assert!((0.9 * measured..=measured).contains(&exported), "{exported} {measured}");
             }

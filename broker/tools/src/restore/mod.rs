@@ -31,7 +31,7 @@ use ringlog_partition::tier::restore::{NewCluster, offsets_segment};
 use ringlog_shard::fs::DataDir;
 use ringlog_wire::Uuid;
 
-use self::survey::{Found, Mode, Survey};
+use self::survey::{BucketScan, Found, Mode};
 
 /// Performs one step in the data directory, in the same way as a node does.
 pub type CarryOut = fn(&DataDir, &FileOperation) -> std::io::Result<()>;
@@ -66,7 +66,7 @@ pub fn run(
         founder: bootstrap::voter(config.node_id, directory, &controller.listener, &host, port),
         brokers: choose_brokers(config, controller, brokers)?,
     };
-    let survey = |mode| Survey { store, new: &new, statics: &config.statics, mode }.run();
+    let survey = |mode| BucketScan { store, new: &new, statics: &config.statics, mode }.run();
     let found = survey(Mode::Read)?;
     // An interrupted restore may have written the given id already.
     if new.cluster_id == found.metadata.cluster_id

@@ -68,7 +68,7 @@ struct FoundPartition {
 }
 
 /// One pass over the bucket.
-pub(super) struct Survey<'a> {
+pub(super) struct BucketScan<'a> {
     pub store: &'a dyn Store,
     pub new: &'a NewCluster,
     /// The static settings that the restore was given.
@@ -79,7 +79,7 @@ pub(super) struct Survey<'a> {
 /// What was learned from an object, and the bytes that replace it, if any.
 type Update<T> = anyhow::Result<(T, Option<Vec<u8>>)>;
 
-impl Survey<'_> {
+impl BucketScan<'_> {
     pub fn run(&self) -> anyhow::Result<Found> {
         let (metadata, old) = self.update(METADATA_KEY, |bytes| self.metadata(bytes))?;
         let refused = || format!("`{METADATA_KEY}` cannot be restored");

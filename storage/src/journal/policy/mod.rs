@@ -35,7 +35,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 pub use self::logs::{LogMut, LogTable, Usage};
-use self::room::Room;
+use self::room::JournalSpace;
 use self::rotation::Rotation;
 pub use self::rotation::{FileAction, FileJob};
 pub use self::route::{Bypass, Conditions, HeldMemory, Route};
@@ -164,7 +164,7 @@ pub struct Policy<T: LogTable> {
     dir: T::Dir,
     kind: Kind,
     mode: WriteMode,
-    room: Room<T>,
+    room: JournalSpace<T>,
     rotation: Rotation,
     /// Whether a frame has to release a file, even if there are no records.
     wants_frame: bool,
@@ -198,7 +198,7 @@ impl<T: LogTable> Policy<T> {
             dir,
             kind,
             mode,
-            room: Room::new(dir, kind, sizes),
+            room: JournalSpace::new(dir, kind, sizes),
             rotation: Rotation::new(kind, sizes.burst),
             wants_frame: false,
             throttled: VecDeque::new(),

@@ -36,7 +36,7 @@ struct Pin<Key> {
 }
 
 /// The space of one journal.
-pub struct Room<T: LogTable> {
+pub struct JournalSpace<T: LogTable> {
     /// The log directory.
     dir: T::Dir,
     kind: Kind,
@@ -53,14 +53,14 @@ pub struct Room<T: LogTable> {
     first: u64,
     /// The logs of the pins before this number have been told to write.
     demanded: u64,
-    /// The bytes that [`Room::pace`] has demanded beyond those that have come in.
+    /// The bytes that [`JournalSpace::pace`] has demanded beyond those that have come in.
     lead: u64,
 }
 
-impl<T: LogTable> Room<T> {
-    pub fn new(dir: T::Dir, kind: Kind, sizes: Sizes) -> Room<T> {
+impl<T: LogTable> JournalSpace<T> {
+    pub fn new(dir: T::Dir, kind: Kind, sizes: Sizes) -> JournalSpace<T> {
         let pins = VecDeque::new();
-        Room {
+        JournalSpace {
             dir,
             kind,
             sizes,

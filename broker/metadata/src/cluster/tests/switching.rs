@@ -15,7 +15,7 @@ use ringlog_wire::records::{
 use super::*;
 use crate::cluster::admission::{self, Applicant};
 use crate::cluster::holds::{Guarded, Holds};
-use crate::cluster::survey::{Answers, Survey};
+use crate::cluster::survey::{Answers, RetentionCheck};
 use crate::defaults::BrokerDefaults;
 use crate::image::{DIRECTORY_MIGRATING, RESOURCE_BROKER, RESOURCE_TOPIC};
 use crate::internal_topics::Kind;
@@ -116,7 +116,7 @@ fn what_does_not_work_is_warned_about() {
 }
 
 /// The survey after [`PEER`] has answered with these settings.
-fn surveyed(settings: &[(&str, &str)]) -> Survey {
+fn surveyed(settings: &[(&str, &str)]) -> RetentionCheck {
     let entry = |(name, value): &(&str, &str)| DescribeConfigsResourceResult {
         name: name.to_string(),
         value: Some(value.to_string()),
@@ -125,11 +125,11 @@ fn surveyed(settings: &[(&str, &str)]) -> Survey {
     answered_with(settings.iter().map(entry).collect())
 }
 
-fn answered_with(configs: Vec<DescribeConfigsResourceResult>) -> Survey {
+fn answered_with(configs: Vec<DescribeConfigsResourceResult>) -> RetentionCheck {
     let result =
         DescribeConfigsResult { resource_name: PEER.to_string(), configs, ..Default::default() };
     let response = DescribeConfigsResponse { results: vec![result], ..Default::default() };
-    let mut survey = Survey::new(NODE, Answers::default());
+    let mut survey = RetentionCheck::new(NODE, Answers::default());
     assert!(survey.answered(PEER, 0, &response));
     survey
 }
@@ -230,7 +230,7 @@ fn brokers_take_turns_and_silent_ones_are_waited_for() {
     let fenced = |id| RegisterBrokerRecord { fenced: true, ..broker(id, &[]) }.into();
     let brokers = [broker(1, &[]).into(), broker(2, &[]).into(), fenced(3), fenced(5)];
     let image = image_of(&[&brokers[..], &replica(3, OTHER_DIRECTORY)].concat());
-    let mut survey = Survey::new(NODE, Answers::default());
+    let mut survey = RetentionCheck::new(NODE, Answers::default());
     assert_eq!(
         [0; 3].map(|now_ms| survey.choose(now_ms, &image).map(|it| it.id)),
         [1, 2, 1].map(Some)

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::outcomes::LATE;
-use ringlog_metrics::refusals::{Fault, Lack};
+use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_metrics::waits;
 use ringlog_metrics::waits::{Wait, Waiting};
 use ringlog_partition::topics::PartitionLocation;
@@ -205,7 +205,11 @@ impl Produces {
             && !self.queues.backlog.has_share_for(topic_partition.topic, bytes, limit)
         {
             self.remember_refusal(cx, topic_partition, records, ErrorCode::RequestTimedOut);
-            cx.refused(Lack::BatchMemory, Fault::Client, &name_of(cx, topic_partition));
+            cx.refused(
+                ExhaustedResource::BatchMemory,
+                Fault::Client,
+                &name_of(cx, topic_partition),
+            );
             let why = "Too many batches are waiting to be decompressed or compressed.";
             return Err(ProduceError::new(ErrorCode::RequestTimedOut, why));
         }
@@ -300,7 +304,7 @@ impl Produces {
 
     /// Refuses all batches of a queue together, so that none of them overtakes another.
     fn give_up(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, mut queue: Queue) {
-        cx.refused(Lack::DiskTime, Fault::Broker, &name_of(cx, topic_partition));
+        cx.refused(ExhaustedResource::DiskTime, Fault::Broker, &name_of(cx, topic_partition));
         while let Some(held) = queue.pop() {
             self.remember_refusal(cx, topic_partition, &held.records, ErrorCode::RequestTimedOut);
             self.finish(
@@ -339,7 +343,7 @@ impl Produces {
                 if refusal.is_over_allowance() {
                     let name = name_of(cx, topic_partition);
                     let what = format_args!("a batch for {name} that decompresses to too much");
-                    cx.refused(Lack::FixedLimit, Fault::Client, &what);
+                    cx.refused(ExhaustedResource::FixedLimit, Fault::Client, &what);
                 }
                 self.finish(cx, held, Err(refusal));
             }

@@ -7,7 +7,7 @@
 //! Silence is counted in the ticks of the membership thread and not in time, so a pause of the
 //! whole process counts as one tick.
 
-pub use ringlog_wire::api::describe_log_dirs::Fitness;
+pub use ringlog_wire::api::describe_log_dirs::WriteHealth;
 
 /// After this many ticks without a pulse, the broker does not offer to take partitions. That is
 /// well before [`STALLED_TICKS`], so brokers that stall together know of each other.
@@ -94,7 +94,7 @@ impl Symptoms {
     }
 
     /// Judges the broker. Call it once a second.
-    pub fn tick(&mut self, is_full: bool) -> Fitness {
+    pub fn tick(&mut self, is_full: bool) -> WriteHealth {
         for ticks in &mut self.silent_ticks {
             *ticks += 1;
         }
@@ -111,11 +111,11 @@ impl Symptoms {
         self.recovery_ticks = needed.max(self.recovery_ticks.saturating_sub(1));
         let failing_ticks = self.failing.map_or(0, |source| self.silent_ticks[source]);
         match self.recovery_ticks {
-            0 => Fitness::Fit,
-            _ if failing_ticks >= FAILED_TICKS => Fitness::Failed,
-            _ if silent_ticks >= STALLED_TICKS => Fitness::Stalled,
-            _ if self.full_ticks >= FULL_TICKS => Fitness::Full,
-            _ => Fitness::Doubtful,
+            0 => WriteHealth::Fit,
+            _ if failing_ticks >= FAILED_TICKS => WriteHealth::Failed,
+            _ if silent_ticks >= STALLED_TICKS => WriteHealth::Stalled,
+            _ if self.full_ticks >= FULL_TICKS => WriteHealth::Full,
+            _ => WriteHealth::Doubtful,
         }
     }
 }
