@@ -7,7 +7,9 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use ringlog_bucket::Store;
-use ringlog_partition::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use ringlog_partition::tier::bucket::{
+    BucketError, BucketResult, Condition, Request, Response, Version,
+};
 
 use crate::common::eventually;
 
@@ -49,7 +51,7 @@ impl Scripted {
         Scripted { store: ringlog_bucket::open(url, &variables).unwrap(), listener }
     }
 
-    fn send(&self, request: Request) -> mpsc::Receiver<Answer> {
+    fn send(&self, request: Request) -> mpsc::Receiver<BucketResult> {
         let (sender, answer) = mpsc::channel();
         self.store.send(request, Box::new(move |answer| drop(sender.send(answer))));
         answer

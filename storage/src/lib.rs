@@ -50,7 +50,7 @@ pub use log::{
     CopyError, Cursor, Cut, CutReason, DiskPlan, EPOCHS_NAME, Expired, Extent, FailedOperation,
     Failure, IndexPlan, Log, LogCopy, LookBack, OpenBatch, OpenError, Piece, Prefetch, ReadError,
     ReadPlan, RecoveryHint, RecoveryReport, Refill, Rescue, Resume, SEALED_INDEXES_MAX,
-    SegmentCheck, Stored, TimeAnswer, TimePlan, TimeStep, Truncation, Upload, UploadEnd,
+    SegmentCheck, Stored, TimePlan, TimeStep, TimestampAndOffset, Truncation, Upload, UploadEnd,
     UploadError, mark_lost_start,
 };
 pub use ops::*;

@@ -62,7 +62,7 @@ pub use prefetch::Prefetch;
 pub use read::{Batches, Cursor, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
 pub use repair::{CHECK_STEP_BYTES, Checked, SegmentCheck};
 pub use retention::Expired;
-pub use time::{OpenBatch, TimeAnswer, TimePlan, TimeStep};
+pub use time::{OpenBatch, TimePlan, TimeStep, TimestampAndOffset};
 pub use transactions::{AbortedPlan, AbortedSearch};
 pub use truncate::{Resume, Truncation};
 pub use upload::{Piece, Upload, UploadEnd, UploadError};

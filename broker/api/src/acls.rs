@@ -16,7 +16,7 @@ use ringlog_wire::api::describe_acls::{
 use ringlog_wire::message::Message;
 
 use super::{MetadataCache, Outcome, Request, forward};
-use crate::controller::{Answer, Call, Handled};
+use crate::controller::{Call, ControllerOutcome, Handled};
 use crate::guard::Policy;
 
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
@@ -29,7 +29,7 @@ pub fn describe(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
 /// Like [`describe`], on the controller listener.
 pub(crate) fn describe_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     let response = list(call.policy, Message::read(request.version, request.body)?);
-    Ok(Answer::Now(request.reply_to().answer(&response).bytes))
+    Ok(ControllerOutcome::Now(request.response_target().answer(&response).bytes))
 }
 
 fn list(policy: Policy<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
@@ -72,7 +72,7 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     match metadata.config.authorizer {
         Some(_) => forward::handle(request),
         None => forward::refusal(request, ErrorCode::SecurityDisabled, NO_AUTHORIZER)
-            .map_or_else(Outcome::from, Outcome::Reply),
+            .map_or_else(Outcome::from, Outcome::Respond),
     }
 }
 
@@ -80,7 +80,9 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
 fn disabled(call: &Call<'_>, request: &Request<'_>) -> Option<Handled> {
     call.policy.authorizer.is_none().then(|| {
         let reply = forward::refusal(request, ErrorCode::SecurityDisabled, NO_AUTHORIZER);
-        Ok(Answer::Now(reply.expect("the controller has checked the request's form").bytes))
+        Ok(ControllerOutcome::Now(
+            reply.expect("the controller has checked the request's form").bytes,
+        ))
     })
 }
 

@@ -18,7 +18,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddOffsetsToTxnReque
     let offsets_partition =
         match allowed.and_then(|()| view.open(Read, Resource::group(&body.group_id))) {
             Ok(metadata) => metadata.offsets_partition_of(&body.group_id),
-            Err(code) => return Outcome::Reply(request.reply_to().answer(&refused(code))),
+            Err(code) => return Outcome::Respond(request.response_target().answer(&refused(code))),
         };
     let subrequest = txn::AddOffsets { version, request: body, offsets_partition };
     request.call_coordinator(view, Write, &id, subrequest, move |answer| {

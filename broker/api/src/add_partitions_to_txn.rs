@@ -29,7 +29,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddPartitionsToTxnRe
             Ok(()) => view.lifted_by(ClusterAction).expect("the client has this right"),
             Err(error_code) => {
                 let refusal = AddPartitionsToTxnResponse { error_code, ..Default::default() };
-                return Outcome::Reply(request.reply_to().answer(&refusal));
+                return Outcome::Respond(request.response_target().answer(&refusal));
             }
         }
     } else {

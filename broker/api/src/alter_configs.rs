@@ -92,7 +92,7 @@ impl Checked {
         check: Option<Check>,
         results_of: fn(R) -> Results,
     ) -> Outcome {
-        let to = request.reply_to();
+        let to = request.response_target();
         let is_needed = self.resources.iter().any(|(_, verdict)| verdict.is_ok());
         let respond = move |results: Result<Results, MetadataError>| {
             let merge = |((kind, given), verdict): (Resource, Result<String, MetadataError>)| {
@@ -108,7 +108,7 @@ impl Checked {
             reply(to, self.resources.into_iter().map(merge))
         };
         if !is_needed {
-            return Outcome::Reply(respond(Ok(Results::new())));
+            return Outcome::Respond(respond(Ok(Results::new())));
         }
         let mut outcome =
             forward::call(request, request.api, request.version, body, move |_, response| {
@@ -175,7 +175,7 @@ pub fn change(metadata: &MetadataCache, request: &Request<'_>) -> Outcome {
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
     if let [loggers @ ResourceChange { kind: RESOURCE_BROKER_LOGGER, .. }] = &changes[..] {
         let result = broker_loggers::alter(loggers, body.validate_only);
-        return Outcome::Reply(reply(request.reply_to(), named.zip([result])));
+        return Outcome::Respond(reply(request.response_target(), named.zip([result])));
     }
     let checked = Checked::new(metadata, named, &changes);
     let check = checked.tls_check(metadata, &changes, false);

@@ -100,5 +100,5 @@ fn answer_each(request: &Request<'_>, decide: impl Fn(&str, &str, i32) -> ErrorC
         AlterReplicaLogDirTopicResult { topic_name: name.to_string(), partitions }
     });
     let response = AlterReplicaLogDirsResponse { throttle_time_ms: 0, results: results.collect() };
-    Outcome::Reply(request.reply_to().answer(&response))
+    Outcome::Respond(request.response_target().answer(&response))
 }

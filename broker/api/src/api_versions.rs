@@ -14,7 +14,7 @@ use ringlog_wire::api::api_versions::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{MetadataCache, Outcome, Request, frame_reply};
-use crate::controller::{Answer, Call, Handled};
+use crate::controller::{Call, ControllerOutcome, Handled};
 
 /// Answers an ApiVersions request. `served` are the APIs of the listener that received it.
 pub fn handle(
@@ -37,7 +37,7 @@ pub fn handle_on_controller(
     let node_id = call.node.quorum.config().me.id;
     let response =
         respond(call.node.image(), node_id, features::supported(), request, body, served);
-    Ok(Answer::Now(request.reply_to().answer(&response).bytes))
+    Ok(ControllerOutcome::Now(request.response_target().answer(&response).bytes))
 }
 
 fn respond(

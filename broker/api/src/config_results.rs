@@ -5,16 +5,16 @@ use ringlog_shard::buf::Slice;
 use ringlog_wire::api::alter_configs::{AlterConfigsResourceResponse, AlterConfigsResponse};
 use ringlog_wire::message::Message as _;
 
-use super::{Reply, ReplyTo};
+use super::{EncodedResponse, ResponseTarget};
 
 /// A resource of a request: its type and its name, as the client gave them.
 pub type Resource = (i8, String);
 
 /// The reply that tells for each resource whether it was changed.
 pub fn reply(
-    to: ReplyTo,
+    to: ResponseTarget,
     results: impl Iterator<Item = (Resource, Result<(), MetadataError>)>,
-) -> Reply<Slice> {
+) -> EncodedResponse<Slice> {
     let responses = results.map(|((kind, name), result)| {
         let (error_code, error_message) = MetadataError::fields(result);
         AlterConfigsResourceResponse {
@@ -29,5 +29,5 @@ pub fn reply(
     let flexible = to.api.is_flexible(to.version);
     let version = if flexible { 2 } else { 1 };
     let bytes = to.frame(|out| response.encode(version, out));
-    Reply { errors: response.errors(), ..Reply::from(bytes) }
+    EncodedResponse { errors: response.errors(), ..EncodedResponse::from(bytes) }
 }

@@ -24,7 +24,7 @@ pub fn handle(
             error_code: ErrorCode::UnsupportedVersion,
             ..Default::default()
         };
-        return Outcome::Reply(request.reply_to().answer(&refusal));
+        return Outcome::Respond(request.response_target().answer(&refusal));
     }
     let mut topics = body.subscribed_topic_names.iter().flatten();
     let allowed = view.guard.check(Read, Resource::group(&body.group_id)).and_then(|()| {
@@ -32,7 +32,7 @@ pub fn handle(
     });
     if let Err(error_code) = allowed {
         let refusal = ConsumerGroupHeartbeatResponse { error_code, ..Default::default() };
-        return Outcome::Reply(request.reply_to().answer(&refusal));
+        return Outcome::Respond(request.response_target().answer(&refusal));
     }
     let id = body.group_id.clone();
     let client = request.client(view);

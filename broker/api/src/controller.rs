@@ -63,7 +63,7 @@ pub struct Call<'a> {
 }
 
 /// The result of a handler. The responses are whole frames.
-pub enum Answer {
+pub enum ControllerOutcome {
     /// Send this response.
     Now(Vec<u8>),
     /// Send this response when the log is committed up to its present end.
@@ -75,7 +75,7 @@ pub enum Answer {
 }
 
 /// A handler's answer, or why its request cannot be decoded.
-pub type Handled = Result<Answer, DecodeError>;
+pub type Handled = Result<ControllerOutcome, DecodeError>;
 
 impl<'a> Call<'a> {
     /// A call at `now_ms` on the steady clock, which is `wall_ms` on the wall clock.
@@ -113,11 +113,11 @@ impl<'a> Call<'a> {
 
     /// The answer for a response that may depend on uncommitted records.
     fn decided(&self, request: &Request<'_>, response: &impl Message) -> Handled {
-        let frame = request.reply_to().answer(response).bytes;
+        let frame = request.response_target().answer(response).bytes;
         Ok(if self.node.active().is_some() {
-            Answer::WhenCommitted(frame)
+            ControllerOutcome::WhenCommitted(frame)
         } else {
-            Answer::Now(frame)
+            ControllerOutcome::Now(frame)
         })
     }
 
@@ -133,7 +133,7 @@ impl<'a> Call<'a> {
                 self.errors = Some((request.api, response.errors()));
                 self.decided(request, &response)
             }
-            Err(_) => Ok(Answer::NotActive),
+            Err(_) => Ok(ControllerOutcome::NotActive),
         }
     }
 
@@ -156,7 +156,7 @@ impl<'a> Call<'a> {
             throttle_ms = ms;
             response
         })?;
-        if let Answer::WhenCommitted(frame) = &mut answer
+        if let ControllerOutcome::WhenCommitted(frame) = &mut answer
             && let Some(field) = throttle::field(request.api, request.version, frame)
         {
             *field = throttle_ms.to_be_bytes();
@@ -196,7 +196,7 @@ fn read<Q: Message>(request: &Request<'_>) -> Result<Q, DecodeError> {
 }
 
 fn now(request: &Request<'_>, response: &impl Message) -> Handled {
-    Ok(Answer::Now(request.reply_to().answer(response).bytes))
+    Ok(ControllerOutcome::Now(request.response_target().answer(response).bytes))
 }
 
 fn status(result: Result<(), MetadataError>) -> StatusResponse {
@@ -211,7 +211,7 @@ fn code_of<T>(result: &Result<T, ErrorCode>) -> ErrorCode {
 pub(crate) fn fetch(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     let mut fetch = read(request)?;
     call.node.quorum.fetch_arrived(call.now_ms, &mut fetch);
-    Ok(Answer::Fetch(Box::new(fetch)))
+    Ok(ControllerOutcome::Fetch(Box::new(fetch)))
 }
 
 pub(crate) fn fetch_snapshot(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
@@ -470,8 +470,8 @@ fn alter_configs(call: &mut Call<'_>, request: &Request<'_>, changes: ConfigChan
         controller.settle(now_ms, out);
         Ok(results)
     });
-    let Ok(results) = results else { return Ok(Answer::NotActive) };
-    let reply = config_results::reply(request.reply_to(), named.into_iter().zip(results));
+    let Ok(results) = results else { return Ok(ControllerOutcome::NotActive) };
+    let reply = config_results::reply(request.response_target(), named.into_iter().zip(results));
     call.errors = Some((request.api, reply.errors));
-    Ok(Answer::WhenCommitted(reply.bytes))
+    Ok(ControllerOutcome::WhenCommitted(reply.bytes))
 }

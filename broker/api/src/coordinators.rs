@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::marker::PhantomData;
 
 use ringlog_coordinators::group::Client;
-use ringlog_coordinators::{Answer, CoordinatorRequest, TypedRequest};
+use ringlog_coordinators::{CoordinatorRequest, CoordinatorResponse, TypedRequest};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::access::Operation;
 use ringlog_metadata::internal_topics::Kind;
@@ -12,7 +12,7 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
 use super::{Outcome, Request, View};
-use crate::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
+use crate::outcome::{CoordinatorCall, CoordinatorResponses, Respond, Weight};
 
 /// The most group ids or transactional ids in a request that is not cut into pieces.
 pub const IDS_MAX: usize = 10_000;
@@ -56,12 +56,12 @@ pub(crate) fn available<T>(
 /// Each coordinator's response to a request of type `Q`, or the error that kept it from answering,
 /// in the order of the requests.
 pub struct Responses<Q> {
-    answers: std::vec::IntoIter<Result<Answer, ErrorCode>>,
+    answers: std::vec::IntoIter<Result<CoordinatorResponse, ErrorCode>>,
     request: PhantomData<Q>,
 }
 
 impl<Q> Responses<Q> {
-    fn new(answers: CoordinatorAnswers) -> Responses<Q> {
+    fn new(answers: CoordinatorResponses) -> Responses<Q> {
         Responses { answers: answers.into_iter(), request: PhantomData }
     }
 }
@@ -173,8 +173,9 @@ impl Request<'_> {
         respond: impl FnOnce(Result<Q::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
         let subrequests = vec![(topic_partition, subrequest.untyped())];
-        let respond = self
-            .respond(|mut answers: CoordinatorAnswers| respond(answers.remove(0).map(Q::response)));
+        let respond = self.respond(|mut answers: CoordinatorResponses| {
+            respond(answers.remove(0).map(Q::response))
+        });
         Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
@@ -191,7 +192,7 @@ impl Request<'_> {
         view: &View<'_>,
         respond: impl FnOnce(&View<'_>, A) -> R + 'static,
     ) -> Respond<A> {
-        let to = self.reply_to();
+        let to = self.response_target();
         Box::new(view.later(self, move |view, answers| to.answer(&respond(view, answers))))
     }
 }

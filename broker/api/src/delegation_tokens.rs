@@ -111,7 +111,7 @@ pub fn create(view: &View<'_>, request: &Request<'_>) -> Outcome {
     match check_creation(&view.guard, request, &body) {
         Ok(()) => forward::handle(request),
         Err(code) => {
-            Outcome::Reply(request.reply_to().answer(&creation(request, &body, Err(code))))
+            Outcome::Respond(request.response_target().answer(&creation(request, &body, Err(code))))
         }
     }
 }

@@ -34,7 +34,7 @@ fn message() -> Option<String> {
 
 /// For an API that brokers forward.
 pub fn forwarded(request: &Request<'_>) -> Outcome {
-    forward::refusal(request, CODE, message_of(CODE)).map_or_else(Outcome::from, Outcome::Reply)
+    forward::refusal(request, CODE, message_of(CODE)).map_or_else(Outcome::from, Outcome::Respond)
 }
 
 /// For an API that has no response.
@@ -48,7 +48,7 @@ macro_rules! whole {
         #[doc = concat!("For an API that answers with a [`", stringify!($response), "`].")]
         pub fn $name(request: &Request<'_>) -> Outcome {
             let response = $response { error_code: CODE, $($field: $value,)* ..Default::default() };
-            Outcome::Reply(request.reply_to().answer(&response))
+            Outcome::Respond(request.response_target().answer(&response))
         }
     )*};
 }

@@ -33,7 +33,7 @@ pub fn handle(
             refused(ErrorCode::UnsupportedEndpointType, text)
         }
     };
-    Outcome::Reply(request.reply_to().answer(&response))
+    Outcome::Respond(request.response_target().answer(&response))
 }
 
 fn refused(error_code: ErrorCode, text: String) -> DescribeClusterResponse {

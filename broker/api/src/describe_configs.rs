@@ -21,8 +21,8 @@ use ringlog_wire::codec::Writer;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::{Form, Message, Wire};
 
-use super::{MetadataCache, Outcome, Reply, Request, View, screens, topology};
-use crate::controller::{Answer, Call, Handled};
+use super::{EncodedResponse, MetadataCache, Outcome, Request, View, screens, topology};
+use crate::controller::{Call, ControllerOutcome, Handled};
 use crate::guard::message_of;
 use crate::pieces::DESCRIBED_RESOURCES_MAX;
 
@@ -38,7 +38,7 @@ type Statics = Option<BTreeMap<String, String>>;
 /// Answers a DescribeConfigs request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeConfigsRequest) -> Outcome {
     let mut statics = None;
-    Outcome::Reply(reply(request, &body, |resource| describe(view, resource, &mut statics)))
+    Outcome::Respond(reply(request, &body, |resource| describe(view, resource, &mut statics)))
 }
 
 /// Answers a DescribeConfigs request on a controller's listener. The quorum runs on the same
@@ -57,9 +57,9 @@ pub fn handle_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handl
             }
         }
     };
-    let Reply { bytes, errors, .. } = reply(request, &body, describe);
+    let EncodedResponse { bytes, errors, .. } = reply(request, &body, describe);
     call.errors = Some((request.api, errors));
-    Ok(Answer::Now(bytes))
+    Ok(ControllerOutcome::Now(bytes))
 }
 
 /// Encodes each result at once, because it takes far less memory that way.
@@ -67,7 +67,7 @@ fn reply(
     request: &Request<'_>,
     body: &DescribeConfigsRequest,
     mut describe: impl FnMut(&DescribeConfigsResource) -> Result<Vec<Entry>, MetadataError>,
-) -> Reply<Slice> {
+) -> EncodedResponse<Slice> {
     // Describe a duplicate resource only once, as Metadata does with topics.
     let mut seen = HashSet::new();
     let asked = body.resources.iter().filter(|resource| {
@@ -77,7 +77,7 @@ fn reply(
     let flexible = request.api.is_flexible(request.version);
     let form = Form { version: request.version, flexible, nullable: false };
     let mut errors = Vec::new();
-    let bytes = request.reply_to().frame(|out| {
+    let bytes = request.response_target().frame(|out| {
         out.put_i32(0);
         out.put_count(flexible, Some(asked.len()));
         for resource in asked {
@@ -93,7 +93,7 @@ fn reply(
             out.put_uvarint(0);
         }
     });
-    Reply { errors, ..Reply::from(bytes) }
+    EncodedResponse { errors, ..EncodedResponse::from(bytes) }
 }
 
 fn describe(

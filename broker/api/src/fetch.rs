@@ -21,7 +21,7 @@ use ringlog_wire::batch::outlines;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::{Uuid, frame, header};
 
-use super::{MetadataCache, Outcome, PARTITIONS_MAX, Reply, ReplyTo, Request};
+use super::{EncodedResponse, MetadataCache, Outcome, PARTITIONS_MAX, Request, ResponseTarget};
 use crate::guard::Guard;
 
 /// Up to this many partitions, duplicates in a request are found by linear search. Larger requests
@@ -413,14 +413,14 @@ fn fetch(entry: usize, from: TopicPartition, view: &PartitionView) -> PartitionF
 
 /// The reply, with the records spliced in and not copied.
 pub fn reply(
-    to: ReplyTo,
+    to: ResponseTarget,
     error: ErrorCode,
     session: i32,
     isolation: Isolation,
     topics: &[(Arc<TopicName>, usize)],
     results: Vec<Fetched>,
     metadata: &MetadataCache,
-) -> Reply<Slice> {
+) -> EncodedResponse<Slice> {
     let mut out = Vec::with_capacity(128 + 64 * results.len());
     let start = header::begin_response(to.api, to.version, to.correlation_id, &mut out);
     let mut writer = ResponseWriter::new(to.version, 0, error, session, topics.len(), &mut out);
@@ -463,8 +463,8 @@ pub fn reply(
     leaders.dedup();
     let records_bytes = writer.finish(&metadata.endpoints(&leaders, to.listener));
     if out.len() - start + records_bytes > frame::SIZE_MAX {
-        return Reply::from(Vec::new());
+        return EncodedResponse::from(Vec::new());
     }
     frame::end(&mut out, start, records_bytes);
-    Reply { splices, ..Reply::from(out) }
+    EncodedResponse { splices, ..EncodedResponse::from(out) }
 }

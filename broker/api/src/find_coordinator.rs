@@ -33,7 +33,7 @@ const NO_ERROR: &str = "NONE";
 
 /// Answers a FindCoordinator request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: FindCoordinatorRequest) -> Outcome {
-    let to = request.reply_to();
+    let to = request.response_target();
     let keys = match request.version {
         ..4 => std::slice::from_ref(&body.key),
         _ => &body.coordinator_keys[..],
@@ -56,7 +56,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: FindCoordinatorReque
         });
     }
     let response = answer(request.version, body, &mut locator(*view, to.listener));
-    Outcome::Reply(to.answer(&response))
+    Outcome::Respond(to.answer(&response))
 }
 
 /// Only brokers ask for the coordinator of a share partition.

@@ -21,7 +21,7 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
 
 use self::refusals::Forwardable;
-use super::{BadRequest, ELEMENTS_MAX, MetadataCache, Outcome, Reply, Request};
+use super::{BadRequest, ELEMENTS_MAX, EncodedResponse, MetadataCache, Outcome, Request};
 use crate::outcome::Wrapped;
 
 pub use crate::outcome::Failure;
@@ -46,7 +46,7 @@ pub fn handle(request: &Request<'_>) -> Outcome {
 /// Like [`handle`], for a caller that has decoded the request and knows that it is not too large.
 pub(crate) fn handle_decoded(request: &Request<'_>, forwardable: Forwardable) -> Outcome {
     let Forwardable { timeout_ms, errors, .. } = forwardable;
-    let to = request.reply_to();
+    let to = request.response_target();
     let timeout_ms = timeout_ms.and_then(|ms| u64::try_from(ms).ok());
     let wait =
         timeout_ms.map_or(WAIT_MAX, |ms| Duration::from_millis(ms).clamp(WAIT_MIN, WAIT_MAX));
@@ -56,7 +56,7 @@ pub(crate) fn handle_decoded(request: &Request<'_>, forwardable: Forwardable) ->
                 Ok(response) => {
                     let parsed = header::parse_response(to.api, to.version, &response);
                     let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
-                    Outcome::Reply(Reply { errors, ..framed(&response) })
+                    Outcome::Respond(EncodedResponse { errors, ..framed(&response) })
                 }
                 // On a new connection the client asks for the API versions again.
                 Err(MetadataError { code: code @ ErrorCode::UnsupportedVersion, .. }) => {
@@ -67,7 +67,7 @@ pub(crate) fn handle_decoded(request: &Request<'_>, forwardable: Forwardable) ->
                     let (_, body) = parsed.expect("this broker has encoded the header");
                     let decoded = Forwardable::decode(to.api, to.version, body);
                     let refuse = decoded.expect("it was decoded before").refuse;
-                    Outcome::Reply(refuse(to, code, Some(message)))
+                    Outcome::Respond(refuse(to, code, Some(message)))
                 }
             }
         };
@@ -81,7 +81,7 @@ pub fn call<R: Message>(
     api: &'static Api,
     version: i16,
     body: &impl Message,
-    respond: impl FnOnce(&MetadataCache, Result<R, MetadataError>) -> Reply<Slice> + 'static,
+    respond: impl FnOnce(&MetadataCache, Result<R, MetadataError>) -> EncodedResponse<Slice> + 'static,
 ) -> Outcome {
     let mut bytes = Vec::new();
     body.write(version, &mut bytes);
@@ -89,7 +89,7 @@ pub fn call<R: Message>(
     wrapped.bytes += request.body.len();
     let after =
         move |metadata: &MetadataCache, _: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
-            Outcome::Reply(respond(metadata, decoded(api, version, result)))
+            Outcome::Respond(respond(metadata, decoded(api, version, result)))
         };
     Outcome::Forward(Box::new(wrapped), Box::new(after))
 }
@@ -111,7 +111,7 @@ pub fn create_on_first_use<R: Message>(
     topics: Vec<CreatableTopic>,
     respond: impl FnOnce(&MetadataCache) -> R + 'static,
 ) -> Outcome {
-    let to = request.reply_to();
+    let to = request.response_target();
     let create = CreateTopicsRequest { topics, ..Default::default() };
     let api = &create_topics::API;
     let reply = move |metadata: &MetadataCache, _: Result<CreateTopicsResponse, _>| {
@@ -128,7 +128,7 @@ pub fn create_on_first_use<R: Message>(
 /// Passes on a request of the broker's own process. It gets no envelope, so the controller judges
 /// it by the broker's login. The response names no topic if the controller has not answered.
 pub fn create_as_broker(request: &Request<'_>, create: CreateTopicsRequest) -> Outcome {
-    let to = request.reply_to();
+    let to = request.response_target();
     let respond = move |_: &MetadataCache, result: Result<CreateTopicsResponse, MetadataError>| {
         to.answer(&result.unwrap_or_default())
     };
@@ -307,8 +307,8 @@ pub fn refusal(
     request: &Request<'_>,
     code: ErrorCode,
     text: &str,
-) -> Result<Reply<Slice>, BadRequest> {
-    Ok((decode(request)?.refuse)(request.reply_to(), code, Some(text.into())))
+) -> Result<EncodedResponse<Slice>, BadRequest> {
+    Ok((decode(request)?.refuse)(request.response_target(), code, Some(text.into())))
 }
 
 fn decode(request: &Request<'_>) -> Result<Forwardable, BadRequest> {
@@ -320,7 +320,7 @@ fn decode(request: &Request<'_>) -> Result<Forwardable, BadRequest> {
 }
 
 /// Frames the controller's response, which has its header already.
-fn framed(response: &[u8]) -> Reply<Slice> {
+fn framed(response: &[u8]) -> EncodedResponse<Slice> {
     let mut out = Vec::with_capacity(frame::SIZE_BYTES + response.len());
     let start = frame::begin(&mut out);
     out.put(response);

@@ -12,26 +12,26 @@ use ringlog_shard::buf::Slice;
 use ringlog_wire::api::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Reply, ReplyTo, Request, View};
+use super::{EncodedResponse, Outcome, Request, ResponseTarget, View};
 
 /// Answers an InitProducerId request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: InitProducerIdRequest) -> Outcome {
-    let to = request.reply_to();
+    let to = request.response_target();
     let allowed = match &body.transactional_id {
         Some(id) => view.guard.check(Write, Resource::transactional_id(id)),
         None => view.guard.check_idempotent_write(),
     };
     if let Err(code) = allowed {
-        return Outcome::Reply(answer(to, Err(code)));
+        return Outcome::Respond(answer(to, Err(code)));
     }
     if (body.producer_id == -1) != (body.producer_epoch == -1) {
         // A producer id without an epoch is invalid, and so is an epoch without an id.
-        return Outcome::Reply(answer(to, Err(ErrorCode::InvalidRequest)));
+        return Outcome::Respond(answer(to, Err(ErrorCode::InvalidRequest)));
     }
     match body.transactional_id.clone() {
         None => {}
         Some(id) if id.is_empty() => {
-            return Outcome::Reply(answer(to, Err(ErrorCode::InvalidRequest)));
+            return Outcome::Respond(answer(to, Err(ErrorCode::InvalidRequest)));
         }
         Some(id) => {
             let version = request.version;
@@ -44,7 +44,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: InitProducerIdReques
     Outcome::TakeProducerId(request.respond(response))
 }
 
-fn answer(to: ReplyTo, id: Result<i64, ErrorCode>) -> Reply<Slice> {
+fn answer(to: ResponseTarget, id: Result<i64, ErrorCode>) -> EncodedResponse<Slice> {
     to.answer(&response(id))
 }
 

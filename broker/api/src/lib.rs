@@ -85,5 +85,7 @@ pub mod write_txn_markers;
 
 pub use metadata_cache::MetadataCache;
 pub use outcome::{BadRequest, Outcome};
-pub use request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, ReplyTo, Request, frame_reply};
+pub use request::{
+    ELEMENTS_MAX, EncodedResponse, PARTITIONS_MAX, Request, ResponseTarget, frame_reply,
+};
 pub use view::View;

@@ -39,8 +39,8 @@ pub fn handle(
         let wanted = KINDS.iter().filter(|kind| asked.is_empty() || asked.contains(kind));
         response.config_resources = wanted.flat_map(|kind| resources(metadata, *kind)).collect();
     }
-    let to = request.reply_to();
-    Outcome::Reply(to.answer(&response))
+    let to = request.response_target();
+    Outcome::Respond(to.answer(&response))
 }
 
 fn resources(metadata: &MetadataCache, kind: i8) -> Vec<ConfigResource> {

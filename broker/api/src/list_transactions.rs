@@ -47,16 +47,16 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListTransactionsRequ
     if !body.questions.is_empty() {
         return inquire(view, request, body).unwrap_or_else(|error_code| {
             let response = ListTransactionsResponse { error_code, ..Default::default() };
-            Outcome::Reply(request.reply_to().answer(&response))
+            Outcome::Respond(request.response_target().answer(&response))
         });
     }
-    let to = request.reply_to();
+    let to = request.response_target();
     let budget = Arc::new(Budget::default());
     let (filters, unknown) = match filters(body, view.guard.kept(), Arc::clone(&budget)) {
         Ok((filters, unknown)) => (Arc::new(filters), unknown),
         Err(error_code) => {
             let response = ListTransactionsResponse { error_code, ..Default::default() };
-            return Outcome::Reply(to.answer(&response));
+            return Outcome::Respond(to.answer(&response));
         }
     };
     // All coordinators share one copy of the filters, because the filters can be as large as a

@@ -21,7 +21,7 @@ use ringlog_wire::api::metadata::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, ReplyTo, Request, View, find_coordinator};
+use super::{MetadataCache, Outcome, Request, ResponseTarget, View, find_coordinator};
 use crate::forward::AutoCreation;
 
 /// The most topics that one request may auto-create. Further topics are reported as unknown until
@@ -30,15 +30,15 @@ const CREATED_PER_REQUEST_MAX: usize = 1000;
 
 /// Answers a Metadata request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: MetadataRequest) -> Outcome {
-    let to = request.reply_to();
+    let to = request.response_target();
     if is_contradictory(request.version, &body) {
         let response = invalid_request(request.version, &body);
-        return Outcome::Reply(to.answer(&response));
+        return Outcome::Respond(to.answer(&response));
     }
     let (missing, refused) = to_create(view, request.version, &body);
     let reply = to.answer(&answer(view, to, &body, &refused));
     if missing.is_empty() {
-        return Outcome::Reply(reply);
+        return Outcome::Respond(reply);
     }
     // A default that is not set on this broker is sent as -1, so that the controller decides.
     let defaults = &view.config().defaults;
@@ -52,7 +52,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: MetadataRequest) -> 
             ..CreatableTopic::default()
         },
     });
-    Outcome::ReplyAndCreate(reply, Box::new(AutoCreation::new(request, topics.collect())))
+    Outcome::RespondAndCreate(reply, Box::new(AutoCreation::new(request, topics.collect())))
 }
 
 /// Whether the request uses fields that its version does not allow (rule 59 of `wire/PROTOCOL.md`).
@@ -113,7 +113,7 @@ fn to_create(
 
 fn answer(
     view: &View<'_>,
-    to: ReplyTo,
+    to: ResponseTarget,
     body: &MetadataRequest,
     refused: &HashMap<String, ErrorCode>,
 ) -> MetadataResponse {
@@ -166,7 +166,7 @@ fn answer(
 
 fn answer_topic(
     view: &View<'_>,
-    to: ReplyTo,
+    to: ResponseTarget,
     asked: &MetadataRequestTopic,
     refused: &HashMap<String, ErrorCode>,
 ) -> MetadataResponseTopic {
@@ -193,7 +193,11 @@ fn answer_topic(
     }
 }
 
-fn describe(to: ReplyTo, metadata: &MetadataCache, topic: &TopicImage) -> MetadataResponseTopic {
+fn describe(
+    to: ResponseTarget,
+    metadata: &MetadataCache,
+    topic: &TopicImage,
+) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter().map(|(index, partition)| {
         let (leader_id, error_code) = match partition.leader {
             -1 => (-1, ErrorCode::LeaderNotAvailable),

@@ -19,17 +19,17 @@ use crate::coordinators::with_code;
 
 /// Answers an OffsetCommit request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetCommitRequest) -> Outcome {
-    let to = request.reply_to();
+    let to = request.response_target();
     let version = request.version;
     if let Err(code) = view.guard.check(Read, Resource::group(&body.group_id)) {
-        return Outcome::Reply(to.answer(&refused(with_code(body.topics, code))));
+        return Outcome::Respond(to.answer(&refused(with_code(body.topics, code))));
     }
     let forbidden = view.take_refused(Read, &mut body.topics, |it| match version {
         ..10 => Ok(&it.name),
         _ => Err(it.topic_id),
     });
     if body.topics.is_empty() && !forbidden.is_empty() {
-        return Outcome::Reply(to.answer(&refused(forbidden)));
+        return Outcome::Respond(to.answer(&refused(forbidden)));
     }
     let id = body.group_id.clone();
     let unheard = body.topics.clone();

@@ -19,16 +19,17 @@ use crate::describe_share_group_offsets::ShareOffsetsCall;
 use crate::forward::AutoCreation;
 use crate::metadata_cache::MetadataCache;
 use crate::partitions::{
-    Answers, OffsetFound, OffsetLookup, Operations, PartitionOperation, PartitionRequests, Results,
+    OffsetFound, OffsetLookup, Operations, PartitionOperation, PartitionRequests,
+    PartitionResponses, Results,
 };
-use crate::request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, Request};
+use crate::request::{ELEMENTS_MAX, EncodedResponse, PARTITIONS_MAX, Request};
 
 /// Builds the reply from the gathered results, using the broker's state at the time when they have
 /// all arrived.
-pub type Respond<A> = Box<dyn FnOnce(&MetadataCache, A) -> Reply<Slice>>;
+pub type Respond<A> = Box<dyn FnOnce(&MetadataCache, A) -> EncodedResponse<Slice>>;
 
 /// Each coordinator's response or error, in the order of the requests.
-pub type CoordinatorAnswers = Vec<Result<ringlog_coordinators::Answer, ErrorCode>>;
+pub type CoordinatorResponses = Vec<Result<ringlog_coordinators::CoordinatorResponse, ErrorCode>>;
 
 /// A check that may block, and so runs on a helper thread. Its error is a message for the user.
 pub type Check = Box<dyn FnOnce() -> Result<(), InvalidValue> + Send>;
@@ -36,9 +37,9 @@ pub type Check = Box<dyn FnOnce() -> Result<(), InvalidValue> + Send>;
 /// The result of a handler.
 pub enum Outcome {
     /// Send this reply.
-    Reply(Reply<Slice>),
+    Respond(EncodedResponse<Slice>),
     /// Send this reply, and then have these topics created.
-    ReplyAndCreate(Reply<Slice>, Box<AutoCreation>),
+    RespondAndCreate(EncodedResponse<Slice>, Box<AutoCreation>),
     /// Close the connection, and log this reason.
     Close(String),
     /// The same for a request that exceeds a limit of Ringlog's. `/health` shows the reason too.
@@ -71,7 +72,7 @@ pub struct CoordinatorCall {
     /// How the call's memory is bounded.
     pub weight: Weight,
     /// Makes the reply.
-    pub respond: Respond<CoordinatorAnswers>,
+    pub respond: Respond<CoordinatorResponses>,
 }
 
 /// How much memory and time a [`CoordinatorCall`] can use, which decides how it is limited.
@@ -95,7 +96,7 @@ pub struct PartitionCall {
     /// The operation for each partition.
     pub subrequests: PartitionRequests,
     /// Makes the reply.
-    pub respond: Respond<Answers>,
+    pub respond: Respond<PartitionResponses>,
 }
 
 /// A request for the active controller, in its envelope.
@@ -210,13 +211,13 @@ impl Request<'_> {
         if elements(&body) > ELEMENTS_MAX {
             return Outcome::too_many_elements(self.api);
         }
-        Outcome::Reply(self.reply_to().answer(&respond(body)))
+        Outcome::Respond(self.response_target().answer(&respond(body)))
     }
 
     /// Wraps `respond`, which builds a response from results, so that the response is framed as the
     /// reply to this request.
     pub fn respond<A, R: Message>(&self, respond: impl FnOnce(A) -> R + 'static) -> Respond<A> {
-        let to = self.reply_to();
+        let to = self.response_target();
         Box::new(move |_, answers| to.answer(&respond(answers)))
     }
 
@@ -239,7 +240,7 @@ impl Request<'_> {
         subrequests: Operations<Q>,
         respond: impl FnOnce(Results<Q>) -> R + 'static,
     ) -> Outcome {
-        let respond = self.respond(|answers: Answers| {
+        let respond = self.respond(|answers: PartitionResponses| {
             respond(answers.into_iter().map(|answer| answer.map(Q::response)).collect())
         });
         Outcome::CallPartitions(PartitionCall { subrequests: subrequests.untyped, respond })

@@ -23,7 +23,7 @@ pub trait PartitionOperation: 'static {
     ///
     /// # Panics
     /// If the answer belongs to another type of operation.
-    fn response(answer: Answer) -> Self::Response;
+    fn response(answer: PartitionResponse) -> Self::Response;
 }
 
 /// Pairs each operation with its result, and defines the enums in which both cross shards.
@@ -39,7 +39,7 @@ macro_rules! operations {
         /// The result of the [`PartitionRequest`] of the same name.
         #[allow(missing_docs, reason = "a result is described at its operation")]
         #[derive(Clone, Debug)]
-        pub enum Answer {
+        pub enum PartitionResponse {
             $($operation($response),)+
         }
 
@@ -50,8 +50,8 @@ macro_rules! operations {
                 PartitionRequest::$operation(self)
             }
 
-            fn response(answer: Answer) -> $response {
-                let Answer::$operation(response) = answer else {
+            fn response(answer: PartitionResponse) -> $response {
+                let PartitionResponse::$operation(response) = answer else {
                     panic!("a partition has answered with the result of another operation")
                 };
                 response
@@ -122,7 +122,7 @@ pub type PartitionRequests =
     Vec<Result<(TopicPartition, PartitionLocation, PartitionRequest), ErrorCode>>;
 
 /// All results, in the order of the operations.
-pub type Answers = Vec<Result<Answer, ErrorCode>>;
+pub type PartitionResponses = Vec<Result<PartitionResponse, ErrorCode>>;
 
 /// The results of operations of type `Q`, in the order of the operations.
 pub type Results<Q> = Vec<Result<<Q as PartitionOperation>::Response, ErrorCode>>;

@@ -14,7 +14,7 @@ use ringlog_wire::codec::{ELEMENT_WEIGHT, REQUEST_ELEMENTS_MAX};
 use ringlog_wire::message::{Form, Wire};
 use ringlog_wire::{DecodeError, ErrorCode, Reader, Writer, frame, header};
 
-use crate::request::{Reply, ReplyTo, Request};
+use crate::request::{EncodedResponse, Request, ResponseTarget};
 
 /// The sequence number of every piece. No connection has that many requests.
 pub const PIECE: u64 = u64::MAX;
@@ -219,10 +219,10 @@ impl Joiner {
     /// was the last, or has failed as a whole.
     pub fn add(
         &mut self,
-        to: ReplyTo,
+        to: ResponseTarget,
         request: &Cutter,
-        mut reply: Reply<Slice>,
-    ) -> Option<Reply<Slice>> {
+        mut reply: EncodedResponse<Slice>,
+    ) -> Option<EncodedResponse<Slice>> {
         let flexible = request.form.flexible;
         let Some(mut input) = results_in(to, request.list, &reply.bytes) else {
             return Some(reply);
@@ -249,7 +249,7 @@ impl Joiner {
         bytes.splice(count_at, encoded_count);
         bytes.put(no_tags);
         frame::end(&mut bytes, 0, 0);
-        Some(Reply { errors, ..Reply::from(bytes) })
+        Some(EncodedResponse { errors, ..EncodedResponse::from(bytes) })
     }
 
     /// The size of the response so far, in bytes.
@@ -259,7 +259,7 @@ impl Joiner {
 }
 
 /// A reader at the list in the frame of a response. `None` if the request has failed as a whole.
-fn results_in<'a>(to: ReplyTo, list: &List, response: &'a [u8]) -> Option<Reader<'a>> {
+fn results_in<'a>(to: ResponseTarget, list: &List, response: &'a [u8]) -> Option<Reader<'a>> {
     let response = response.get(frame::SIZE_BYTES..)?;
     let (_, body) = header::parse_response(to.api, to.version, response).ok()?;
     let mut input = Reader::new(body);

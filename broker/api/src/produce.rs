@@ -12,7 +12,7 @@ use ringlog_wire::api::produce::{PartitionResult, RecordError, RequestView, Resp
 use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::error::ErrorCode;
 
-use super::{MetadataCache, Outcome, PARTITIONS_MAX, ReplyTo, Request};
+use super::{MetadataCache, Outcome, PARTITIONS_MAX, Request, ResponseTarget};
 use crate::guard::{Guard, message_of};
 
 /// The most record errors that one response lists, over all batches. An error entry can be larger
@@ -162,7 +162,7 @@ fn producers_of<'a>(
 /// The reply: `topics` says how many of the `entries` belong to each.
 pub fn reply(
     metadata: &MetadataCache,
-    to: ReplyTo,
+    to: ResponseTarget,
     topics: &[(Arc<TopicName>, usize)],
     entries: &[Entry],
 ) -> Vec<u8> {

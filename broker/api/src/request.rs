@@ -46,7 +46,7 @@ pub struct Request<'a> {
 
 /// Where a reply that is made later goes, and how it is framed.
 #[derive(Clone, Copy, Debug)]
-pub struct ReplyTo {
+pub struct ResponseTarget {
     /// The connection.
     pub conn: ConnId,
     /// The listener that accepted the connection. Replies name the brokers' addresses for it.
@@ -85,8 +85,8 @@ fn finished(mut out: Vec<u8>, start: usize, size_max: usize) -> Vec<u8> {
 
 impl Request<'_> {
     /// Where the reply goes.
-    pub fn reply_to(&self) -> ReplyTo {
-        ReplyTo {
+    pub fn response_target(&self) -> ResponseTarget {
+        ResponseTarget {
             conn: self.conn,
             listener: self.listener,
             sequence: self.sequence,
@@ -97,22 +97,22 @@ impl Request<'_> {
     }
 }
 
-impl ReplyTo {
+impl ResponseTarget {
     /// A whole reply whose body `body` writes.
     pub fn frame(&self, body: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
         frame_reply(self.api, self.version, self.correlation_id, body)
     }
 
     /// Encodes `response` as the reply.
-    pub fn answer(&self, response: &impl Message) -> Reply<Slice> {
+    pub fn answer(&self, response: &impl Message) -> EncodedResponse<Slice> {
         let bytes = self.frame(|out| response.write(self.version, out));
-        Reply { errors: response.errors(), ..Reply::from(bytes) }
+        EncodedResponse { errors: response.errors(), ..EncodedResponse::from(bytes) }
     }
 }
 
 /// A reply: header bytes with slices of a log between them.
 #[derive(Debug)]
-pub struct Reply<S> {
+pub struct EncodedResponse<S> {
     /// The bytes that are not records, size prefix included.
     pub bytes: Vec<u8>,
     /// The records to splice in, as (position, slice) in ascending order. Each slice is sent before
@@ -123,13 +123,13 @@ pub struct Reply<S> {
     pub errors: Vec<ErrorCode>,
 }
 
-impl<S> From<Vec<u8>> for Reply<S> {
-    fn from(bytes: Vec<u8>) -> Reply<S> {
-        Reply { bytes, splices: Vec::new(), errors: Vec::new() }
+impl<S> From<Vec<u8>> for EncodedResponse<S> {
+    fn from(bytes: Vec<u8>) -> EncodedResponse<S> {
+        EncodedResponse { bytes, splices: Vec::new(), errors: Vec::new() }
     }
 }
 
-impl<S: Deref<Target = [u8]>> Reply<S> {
+impl<S: Deref<Target = [u8]>> EncodedResponse<S> {
     /// The total size in bytes, including records.
     pub fn size(&self) -> usize {
         self.bytes.len() + self.splices.iter().map(|(_, slice)| slice.len()).sum::<usize>()

@@ -7,7 +7,7 @@ use ringlog_metadata::access::{Operation, Resource};
 use ringlog_shard::buf::Slice;
 use ringlog_wire::DecodeError;
 
-use super::{Outcome, Reply, Request};
+use super::{EncodedResponse, Outcome, Request};
 use crate::guard::Guard;
 
 /// Answers a request whose client lacks the right on the cluster.
@@ -17,7 +17,7 @@ pub type Refuse = fn(&Request<'_>) -> Outcome;
 pub type Screen = fn(&Guard<'_>, &Image, &Request<'_>) -> Result<Screened, DecodeError>;
 
 /// Adds the refused resources to the handler's response, which is a whole frame.
-pub type Complete = Box<dyn FnOnce(Vec<u8>) -> Reply<Slice>>;
+pub type Complete = Box<dyn FnOnce(Vec<u8>) -> EncodedResponse<Slice>>;
 
 /// The part of a request that its handler may see.
 pub struct Screened {
@@ -90,7 +90,7 @@ impl fmt::Display for Right {
 /// Applies [`Screened::complete`] to the reply that a broker's handler makes, now or later.
 pub fn completed(outcome: Outcome, complete: Complete) -> Outcome {
     match outcome {
-        Outcome::Reply(reply) => Outcome::Reply(complete(reply.bytes)),
+        Outcome::Respond(reply) => Outcome::Respond(complete(reply.bytes)),
         Outcome::Forward(wrapped, after) => Outcome::Forward(
             wrapped,
             Box::new(|metadata, envelope, result| {
@@ -99,7 +99,7 @@ pub fn completed(outcome: Outcome, complete: Complete) -> Outcome {
         ),
         Outcome::Close(_) | Outcome::TooLarge(_) => outcome,
         Outcome::CallCoordinators(_)
-        | Outcome::ReplyAndCreate(..)
+        | Outcome::RespondAndCreate(..)
         | Outcome::CallPartitions(_)
         | Outcome::FindOffsets(..)
         | Outcome::ReadShareOffsets(_)

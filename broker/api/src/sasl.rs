@@ -9,7 +9,7 @@ use ringlog_wire::api::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenti
 use ringlog_wire::api::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 
 use super::{Outcome, Request};
-use crate::controller::{Answer, Call, Handled};
+use crate::controller::{Call, ControllerOutcome, Handled};
 
 fn no_handshake() -> SaslHandshakeResponse {
     SaslHandshakeResponse { error_code: ErrorCode::IllegalSaslState, mechanisms: Vec::new() }
@@ -36,9 +36,9 @@ pub fn authenticate(request: &Request<'_>) -> Outcome {
 }
 
 pub(crate) fn handshake_on_controller(_: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    Ok(Answer::Now(request.reply_to().answer(&no_handshake()).bytes))
+    Ok(ControllerOutcome::Now(request.response_target().answer(&no_handshake()).bytes))
 }
 
 pub(crate) fn authenticate_on_controller(_: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    Ok(Answer::Now(request.reply_to().answer(&no_exchange()).bytes))
+    Ok(ControllerOutcome::Now(request.response_target().answer(&no_exchange()).bytes))
 }

@@ -41,7 +41,7 @@ pub(crate) fn screened<R: Message>(
     allowed: &impl Message,
     complete: impl FnOnce(&mut R) + 'static,
 ) -> Screening {
-    let to = request.reply_to();
+    let to = request.response_target();
     let mut body = Vec::new();
     allowed.write(to.version, &mut body);
     let complete = move |reply: Vec<u8>| {

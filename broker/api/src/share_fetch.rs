@@ -23,7 +23,7 @@ use ringlog_wire::api::share_fetch::{
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame, header};
 
-use super::{MetadataCache, Outcome, PARTITIONS_MAX, Reply, ReplyTo, Request};
+use super::{EncodedResponse, MetadataCache, Outcome, PARTITIONS_MAX, Request, ResponseTarget};
 use crate::guard::{Guard, message_of};
 
 /// The most acknowledge types in one request. Each can become a range that takes 24 bytes.
@@ -130,8 +130,9 @@ pub fn parse(metadata: &MetadataCache, request: &Request<'_>) -> Result<ShareReq
     if is_too_large(&body) {
         return Err(Outcome::too_many_partitions(request.api));
     }
-    check(metadata, request, &body)
-        .map_err(|(code, message)| Outcome::Reply(refuse(request.reply_to(), code, message)))?;
+    check(metadata, request, &body).map_err(|(code, message)| {
+        Outcome::Respond(refuse(request.response_target(), code, message))
+    })?;
     let at_least_0 = |number: i32| usize::try_from(number).unwrap_or(0);
     let bytes_left =
         at_least_0(body.max_bytes).min(metadata.config.defaults.fetch_max_bytes as usize);
@@ -292,7 +293,11 @@ pub fn shard_of(
 }
 
 /// The reply to a request that has failed as a whole.
-pub fn refuse(to: ReplyTo, error_code: ErrorCode, message: &'static str) -> Reply<Slice> {
+pub fn refuse(
+    to: ResponseTarget,
+    error_code: ErrorCode,
+    message: &'static str,
+) -> EncodedResponse<Slice> {
     let error_message = message_or_null(message).map(String::from);
     if *to.api == share_fetch::API {
         to.answer(&ShareFetchResponse { error_code, error_message, ..Default::default() })
@@ -322,11 +327,11 @@ impl ShareResult {
 /// The reply with these results, which are in the order of their partitions. `lock_ms` is how long
 /// records stay locked. The records are spliced in and not copied.
 pub fn reply(
-    to: ReplyTo,
+    to: ResponseTarget,
     metadata: &MetadataCache,
     lock_ms: i32,
     results: &[ShareResult],
-) -> Reply<Slice> {
+) -> EncodedResponse<Slice> {
     let leaders: Vec<_> = results.iter().filter_map(|it| Some(it.leader(metadata)?.0)).collect();
     let endpoints = metadata.endpoints(&leaders, to.listener);
     let topics: Vec<_> =
@@ -364,10 +369,10 @@ pub fn reply(
     }
     let records_bytes = writer.finish(&endpoints);
     if out.len() - start + records_bytes > frame::SIZE_MAX {
-        return Reply::from(Vec::new());
+        return EncodedResponse::from(Vec::new());
     }
     frame::end(&mut out, start, records_bytes);
-    Reply { bytes: out, splices, errors }
+    EncodedResponse { bytes: out, splices, errors }
 }
 
 fn acknowledged(

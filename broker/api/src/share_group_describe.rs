@@ -19,7 +19,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupDescribeRe
     if !view.has_share_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = ShareGroupDescribeResponse { throttle_time_ms: 0, groups };
-        return Outcome::Reply(request.reply_to().answer(&refusal));
+        return Outcome::Respond(request.response_target().answer(&refusal));
     }
     let subrequests = ids.clone().into_iter().map(|id| {
         let group_id = id.clone();

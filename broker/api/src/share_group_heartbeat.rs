@@ -17,7 +17,7 @@ const MEMBER_ID_LENGTH_MAX: usize = 36;
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupHeartbeatRequest) -> Outcome {
     let refused = |error_code| ShareGroupHeartbeatResponse { error_code, ..Default::default() };
     if let Err(code) = check(view, &body) {
-        return Outcome::Reply(request.reply_to().answer(&refused(code)));
+        return Outcome::Respond(request.response_target().answer(&refused(code)));
     }
     let id = body.group_id.clone();
     let client = request.client(view);

@@ -83,7 +83,7 @@ pub fn alter(
         ..Default::default()
     };
     if let Err(error) = check_group(view, Read, &group_id) {
-        return Outcome::Reply(request.reply_to().answer(&refused(error)));
+        return Outcome::Respond(request.response_target().answer(&refused(error)));
     }
     let mut offsets = BTreeMap::new();
     let mut responses = Vec::new();
@@ -160,7 +160,7 @@ pub fn delete(
         ..Default::default()
     };
     if let Err(error) = check_group(view, Delete, &group_id) {
-        return Outcome::Reply(request.reply_to().answer(&refused(error)));
+        return Outcome::Respond(request.response_target().answer(&refused(error)));
     }
     let names = each_once(topics.into_iter().map(|it| it.topic_name).collect());
     let ids: Vec<_> = names.iter().map(|name| readable(view, name).map(|it| it.0)).collect();

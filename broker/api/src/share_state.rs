@@ -17,7 +17,7 @@ use std::sync::Arc;
 use ringlog_coordinators::share::state::{
     ShareKey, StateError, StateRequest, StateResult, StoredState, converted,
 };
-use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_coordinators::{CoordinatorRequest, CoordinatorResponse};
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::api::{
     Api, delete_share_group_state as delete, initialize_share_group_state as initialize,
@@ -29,7 +29,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::{MetadataCache, Outcome, PARTITIONS_MAX, Request, denied};
 use crate::guard::message_of;
-use crate::outcome::{CoordinatorAnswers, CoordinatorCall, Weight};
+use crate::outcome::{CoordinatorCall, CoordinatorResponses, Weight};
 
 /// The most bytes of group ids in the keys of one request. The id is hashed and written once for
 /// each partition.
@@ -269,8 +269,8 @@ pub fn handle<A: StateApi>(metadata: &MetadataCache, request: &Request<'_>) -> O
         (of, CoordinatorRequest::Share(key, asked))
     };
     let subrequests = entries.into_iter().map(subrequest).collect();
-    let respond = request.respond(move |answers: CoordinatorAnswers| {
-        let results = answers.into_iter().map(Answer::state_result);
+    let respond = request.respond(move |answers: CoordinatorResponses| {
+        let results = answers.into_iter().map(CoordinatorResponse::state_result);
         A::response(named.into_iter().zip(results).map(|((topic, index), it)| (topic, index, it)))
     });
     Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
@@ -282,7 +282,7 @@ pub fn refuse<A: StateApi>(request: &Request<'_>) -> Outcome {
     match parse::<A>(request) {
         Ok((_, entries)) => {
             let results = entries.into_iter().map(|it| (it.0, it.1, Err(error.clone())));
-            Outcome::Reply(request.reply_to().answer(&A::response(results)))
+            Outcome::Respond(request.response_target().answer(&A::response(results)))
         }
         Err(outcome) => outcome,
     }

@@ -23,7 +23,7 @@ pub fn handle(
     if !view.has_streams_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = StreamsGroupDescribeResponse { throttle_time_ms: 0, groups };
-        return Outcome::Reply(request.reply_to().answer(&refusal));
+        return Outcome::Respond(request.response_target().answer(&refusal));
     }
     let subrequests =
         ids.clone().into_iter().map(|id| (id.clone(), streams::Describe { group_id: id }));

@@ -22,14 +22,14 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
     if request.body.len() > REQUEST_BYTES_MAX {
         let message = format!("The heartbeat has more than {REQUEST_BYTES_MAX} bytes.");
         let refusal = refused(ErrorCode::InvalidRequest, Some(message));
-        return Outcome::Reply(request.reply_to().answer(&refusal));
+        return Outcome::Respond(request.response_target().answer(&refusal));
     }
     let body = match StreamsGroupHeartbeatRequest::decode(request.version, request.body) {
         Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     if let Err((code, message)) = admit(view, &body) {
-        return Outcome::Reply(request.reply_to().answer(&refused(code, message)));
+        return Outcome::Respond(request.response_target().answer(&refused(code, message)));
     }
     let id = body.group_id.clone();
     let subject = Subject { principal: request.principal.clone(), host: request.peer };

@@ -17,7 +17,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: SyncGroupRequest) ->
     // From v5 on, protocol type and name are mandatory (KIP-559), whatever the group's state.
     if request.version >= 5 && (body.protocol_type.is_none() || body.protocol_name.is_none()) {
         let response = refused(ErrorCode::InconsistentGroupProtocol);
-        return Outcome::Reply(request.reply_to().answer(&response));
+        return Outcome::Respond(request.response_target().answer(&response));
     }
     let id = body.group_id.clone();
     let subrequest = group::SyncGroup { request: body };

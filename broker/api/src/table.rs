@@ -124,7 +124,7 @@ pub struct Row {
     pub forwarding: Forwarding,
     /// Whether a reply can have megabytes. A connection's next request waits for such a reply, as
     /// it waits for every reply in Kafka.
-    pub has_large_reply: bool,
+    pub has_large_response: bool,
     /// Makes the reply to a version that is not served, from the request's correlation id. Without
     /// it, such a request closes the connection.
     pub unsupported_version: Option<fn(i32) -> Vec<u8>>,
@@ -193,7 +193,7 @@ const fn unserved(api: &'static Api, right: Right) -> Row {
         handler: None,
         controller: None,
         forwarding: Never,
-        has_large_reply: false,
+        has_large_response: false,
         unsupported_version: None,
     }
 }
@@ -240,8 +240,8 @@ impl Row {
         Row { limit: Limit::for_all_replicas(self.api), ..self }
     }
 
-    const fn large_reply(self) -> Row {
-        Row { has_large_reply: true, ..self }
+    const fn large_response(self) -> Row {
+        Row { has_large_response: true, ..self }
     }
 
     const fn any_version(self, reply: fn(i32) -> Vec<u8>) -> Row {
@@ -295,36 +295,36 @@ pub static TABLE: &[Row] = &[
     served(&wire::fetch::API,
         Viewed("Read on the topic; for a follower, ClusterAction on the cluster"), Fetch)
         .and_controllers_with(cluster(&[ClusterAction], denied::fetch), controller::fetch)
-        .large_reply(),
+        .large_response(),
     row(&wire::list_offsets::API, Viewed("Describe on the topic"),
         Viewing(decoded!(list_offsets::handle))),
     row(&wire::metadata::API,
         Viewed("Describe on the topic; to create it, also Create on it or on the cluster"),
-        Viewing(decoded!(metadata::handle))).large_request().large_reply(),
+        Viewing(decoded!(metadata::handle))).large_request().large_response(),
     row(&wire::offset_commit::API, Viewed("Read on the group and on the topic"),
         Viewing(decoded!(offset_commit::handle))),
     row(&wire::offset_fetch::API, Viewed("Describe on the group and on the topic"),
-        Viewing(decoded!(offset_fetch::handle))).large_reply(),
+        Viewing(decoded!(offset_fetch::handle))).large_response(),
     row(&wire::find_coordinator::API, Viewed("Describe on the group or the transactional id"),
         Viewing(decoded!(find_coordinator::handle))),
     row(&wire::join_group::API, Viewed("Read on the group"), Viewing(decoded!(join_group::handle)))
-        .large_reply(),
+        .large_response(),
     row(&wire::heartbeat::API, Viewed("Read on the group"), Viewing(decoded!(heartbeat::handle))),
     row(&wire::leave_group::API, Viewed("Read on the group"),
         Viewing(decoded!(leave_group::handle))),
     row(&wire::sync_group::API, Viewed("Read on the group"), Viewing(decoded!(sync_group::handle)))
         .large_request(),
     row(&wire::describe_groups::API, Viewed("Describe on the group"),
-        Viewing(decoded!(describe_groups::handle))).large_reply(),
+        Viewing(decoded!(describe_groups::handle))).large_response(),
     row(&wire::list_groups::API, Viewed("Describe on the group or on the cluster"),
-        Viewing(decoded!(list_groups::handle))).large_reply(),
+        Viewing(decoded!(list_groups::handle))).large_response(),
     row(&wire::sasl_handshake::API, Nothing, Stateless(sasl::handshake))
         .and_controllers(sasl::handshake_on_controller),
     row(&wire::api_versions::API, Nothing, Plain(answer_api_versions))
         .and_controllers(answer_controller_versions).any_version(api_versions::unsupported_version),
     Row { handler: Some(Handler::Function(Plain(decoded!(crate::create_topics::handle)))),
         ..forwarded(&wire::create_topics::API, Screened("Create on the topic or on the cluster",
-        screens::create_topics), controller::create_topics) }.large_reply(),
+        screens::create_topics), controller::create_topics) }.large_response(),
     forwarded(&wire::delete_topics::API, Screened("Delete on the topic or on the cluster",
         screens::delete_topics), controller::delete_topics),
     row(&wire::delete_records::API, Viewed("Delete on the topic"),
@@ -349,13 +349,13 @@ pub static TABLE: &[Row] = &[
         Viewed("Write on the transactional id, and Read on the group and on the topic"),
         Viewing(decoded!(txn_offset_commit::handle))),
     row(&wire::describe_acls::API, cluster(&[Describe], denied::describe_acls),
-        Plain(acls::describe)).and_controllers(acls::describe_on_controller).large_reply(),
+        Plain(acls::describe)).and_controllers(acls::describe_on_controller).large_response(),
     row(&wire::create_acls::API, cluster(&[Alter], denied::forwarded), Plain(acls::change))
         .and_controllers(acls::create).forwarded_after_checks(),
     row(&wire::delete_acls::API, cluster(&[Alter], denied::forwarded), Plain(acls::change))
-        .and_controllers(acls::delete).forwarded_after_checks().large_reply(),
+        .and_controllers(acls::delete).forwarded_after_checks().large_response(),
     row(&wire::describe_configs::API, Viewed(DESCRIBES_SETTINGS),
-        Viewing(decoded!(describe_configs::handle))).large_reply()
+        Viewing(decoded!(describe_configs::handle))).large_response()
         .and_controllers_with(Right::Checked(DESCRIBES_SETTINGS),
             describe_configs::handle_on_controller),
     row(&wire::alter_configs::API, Screened("AlterConfigs on the topic, the group or the cluster",
@@ -364,7 +364,7 @@ pub static TABLE: &[Row] = &[
     row(&wire::alter_replica_log_dirs::API, cluster(&[Alter], alter_replica_log_dirs::refuse),
         Plain(alter_replica_log_dirs::handle)),
     row(&wire::describe_log_dirs::API, cluster(&[Describe], denied::describe_log_dirs),
-        Plain(decoded!(describe_log_dirs::handle))).large_reply(),
+        Plain(decoded!(describe_log_dirs::handle))).large_response(),
     row(&wire::sasl_authenticate::API, Nothing, Stateless(sasl::authenticate))
         .and_controllers(sasl::authenticate_on_controller),
     forwarded(&wire::create_partitions::API, Screened("Alter on the topic",
@@ -380,7 +380,7 @@ pub static TABLE: &[Row] = &[
         .and_controllers(delegation_tokens::expire_on_controller).forwarded_after_checks(),
     row(&wire::describe_delegation_token::API,
         Viewed("for tokens of others, Describe on the token or DescribeTokens on its owner"),
-        Viewing(delegation_tokens::describe)).large_reply(),
+        Viewing(delegation_tokens::describe)).large_response(),
     row(&wire::delete_groups::API, Viewed("Delete on the group"),
         Viewing(decoded!(delete_groups::handle))),
     forwarded(&wire::elect_leaders::API, cluster(&[Alter], denied::forwarded),
@@ -396,11 +396,11 @@ pub static TABLE: &[Row] = &[
     row(&wire::offset_delete::API, Viewed("Delete on the group, and Read on the topic"),
         Viewing(decoded!(offset_delete::handle))),
     row(&wire::describe_client_quotas::API, cluster(&[DescribeConfigs], denied::describe_quotas),
-        Plain(client_quotas::describe)).large_reply(),
+        Plain(client_quotas::describe)).large_response(),
     forwarded(&wire::alter_client_quotas::API, cluster(&[AlterConfigs], denied::forwarded),
         controller::alter_client_quotas),
     row(&wire::describe_user_scram_credentials::API, cluster(&[Describe], denied::describe_users),
-        Plain(scram_credentials::describe)).large_reply(),
+        Plain(scram_credentials::describe)).large_response(),
     Row { handler: Some(Handler::Function(Plain(decoded!(scram_credentials::forward)))),
         ..forwarded(&wire::alter_user_scram_credentials::API, cluster(&[Alter], denied::forwarded),
         scram_credentials::alter) },
@@ -425,7 +425,7 @@ pub static TABLE: &[Row] = &[
         .and_controllers_with(cluster(&[Alter], denied::describe_cluster),
         controller::describe_cluster),
     row(&wire::describe_producers::API, Viewed("Read on the topic"),
-        Viewing(decoded!(describe_producers::handle))).large_reply(),
+        Viewing(decoded!(describe_producers::handle))).large_response(),
     only_controllers(&wire::broker_registration::API,
         cluster(&[ClusterAction], denied::register_broker), controller::register_broker),
     only_controllers(&wire::broker_heartbeat::API, cluster(&[ClusterAction], denied::heartbeat),
@@ -434,9 +434,9 @@ pub static TABLE: &[Row] = &[
     forwarded(&wire::unregister_broker::API, cluster(&[Alter], denied::forwarded),
         controller::unregister_broker),
     row(&wire::describe_transactions::API, Viewed("Describe on the transactional id"),
-        Viewing(decoded!(describe_transactions::handle))).large_reply(),
+        Viewing(decoded!(describe_transactions::handle))).large_response(),
     row(&wire::list_transactions::API, Viewed("Describe on the transactional id"),
-        Viewing(decoded!(list_transactions::handle))).large_reply(),
+        Viewing(decoded!(list_transactions::handle))).large_response(),
     only_controllers(&wire::allocate_producer_ids::API,
         cluster(&[ClusterAction], denied::producer_ids), controller::producer_ids),
     row(&wire::consumer_group_heartbeat::API,
@@ -444,7 +444,7 @@ pub static TABLE: &[Row] = &[
         Viewing(decoded!(consumer_group_heartbeat::handle))),
     row(&wire::consumer_group_describe::API,
         Viewed("Describe on the group and on its assigned topics"),
-        Viewing(decoded!(consumer_group_describe::handle))).large_reply(),
+        Viewing(decoded!(consumer_group_describe::handle))).large_response(),
     only_controllers(&wire::controller_registration::API, cluster(&[ClusterAction], denied::status),
         controller::register_controller),
     only_controllers(&wire::assign_replicas_to_dirs::API,
@@ -460,11 +460,11 @@ pub static TABLE: &[Row] = &[
         Viewing(decoded!(share_group_heartbeat::handle))),
     row(&wire::share_group_describe::API,
         Viewed("Describe on the group and on its assigned topics"),
-        Viewing(decoded!(share_group_describe::handle))).large_reply(),
+        Viewing(decoded!(share_group_describe::handle))).large_response(),
     served(&wire::share_fetch::API, Viewed("Read on the group and on the topic"), Share)
-        .large_reply(),
+        .large_response(),
     served(&wire::share_acknowledge::API, Viewed("Read on the group and on the topic"), Share)
-        .large_reply(),
+        .large_response(),
     forwarded(&wire::add_raft_voter::API, cluster(&[Alter], denied::forwarded),
         controller::add_voter),
     forwarded(&wire::remove_raft_voter::API, cluster(&[Alter], denied::forwarded),
@@ -472,7 +472,7 @@ pub static TABLE: &[Row] = &[
     only_controllers(&wire::update_raft_voter::API, cluster(&[ClusterAction], denied::update_voter),
         controller::update_voter),
     share_state::<share_state::Initialize>(),
-    share_state::<share_state::Read>().large_reply(),
+    share_state::<share_state::Read>().large_response(),
     share_state::<share_state::Write>(),
     share_state::<share_state::Delete>(),
     share_state::<share_state::Summary>(),
@@ -481,14 +481,14 @@ pub static TABLE: &[Row] = &[
         Viewing(crate::streams_group_heartbeat::handle)),
     row(&wire::streams_group_describe::API,
         Viewed("Describe on the group and on its topology's topics"),
-        Viewing(decoded!(crate::streams_group_describe::handle))).large_reply(),
+        Viewing(decoded!(crate::streams_group_describe::handle))).large_response(),
     row(&wire::describe_share_group_offsets::API, Viewed("Describe on the group and on the topic"),
-        Viewing(decoded!(describe_share_group_offsets::handle))).large_reply(),
+        Viewing(decoded!(describe_share_group_offsets::handle))).large_response(),
     row(&wire::alter_share_group_offsets::API, Viewed("Read on the group and on the topic"),
-        Viewing(decoded!(share_group_offsets::alter))).large_reply(),
+        Viewing(decoded!(share_group_offsets::alter))).large_response(),
     row(&wire::delete_share_group_offsets::API,
         Viewed("Delete on the group, and Read on the topic"),
-        Viewing(decoded!(share_group_offsets::delete))).large_reply(),
+        Viewing(decoded!(share_group_offsets::delete))).large_response(),
     forwarded(&wire::unregister_controller::API, cluster(&[Alter], denied::forwarded),
         controller::unregister_controller),
 ];

@@ -21,20 +21,20 @@ use crate::coordinators::with_code;
 
 /// Answers a TxnOffsetCommit request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: TxnOffsetCommitRequest) -> Outcome {
-    let to = request.reply_to();
+    let to = request.response_target();
     let version = request.version;
     let allowed = view.guard.check(Write, Resource::transactional_id(&body.transactional_id));
     if let Err(code) =
         allowed.and_then(|()| view.guard.check(Read, Resource::group(&body.group_id)))
     {
-        return Outcome::Reply(to.answer(&refused(with_code(body.topics, code))));
+        return Outcome::Respond(to.answer(&refused(with_code(body.topics, code))));
     }
     let forbidden = view.take_refused(Read, &mut body.topics, |it| match version {
         ..6 => Ok(&it.name),
         _ => Err(it.topic_id),
     });
     if body.topics.is_empty() && !forbidden.is_empty() {
-        return Outcome::Reply(to.answer(&refused(forbidden)));
+        return Outcome::Respond(to.answer(&refused(forbidden)));
     }
     let id = body.group_id.clone();
     let unheard = body.topics.clone();

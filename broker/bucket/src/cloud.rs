@@ -16,7 +16,9 @@ use object_store::signer::Url;
 use object_store::{
     BackoffConfig, Error, GetOptions, GetRange, ObjectStore, PutMode, RetryConfig, UpdateVersion,
 };
-use ringlog_partition::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use ringlog_partition::tier::bucket::{
+    BucketError, BucketResult, Condition, Request, Response, Version,
+};
 use ringlog_shard::uring;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{self, UnboundedSender};
@@ -248,7 +250,7 @@ impl Client {
         Ok(Client { store, prefix, is_gcs, secrets, requests, large_puts })
     }
 
-    async fn answer(&self, request: Request) -> Answer {
+    async fn answer(&self, request: Request) -> BucketResult {
         match tokio::time::timeout(DEADLINE, self.carry_out(request)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => Err(BucketError::Failed(self.describe(&error))),
@@ -291,7 +293,7 @@ impl Client {
         Version(if self.is_gcs { generation } else { e_tag }.unwrap_or_default())
     }
 
-    async fn carry_out(&self, request: Request) -> Result<Answer, Error> {
+    async fn carry_out(&self, request: Request) -> Result<BucketResult, Error> {
         let is_large = matches!(&request, Request::Put { bytes, .. } if bytes.len() >= LARGE_BYTES);
         let _large = if is_large { Some(self.large_puts.acquire().await) } else { None };
         let _turn = self.requests.acquire().await;
@@ -317,7 +319,7 @@ impl Client {
         }
     }
 
-    async fn get(&self, path: Path, range: Option<Range<u64>>) -> Result<Answer, Error> {
+    async fn get(&self, path: Path, range: Option<Range<u64>>) -> Result<BucketResult, Error> {
         let options = GetOptions { range: range.map(GetRange::Bounded), ..GetOptions::default() };
         let result = match self.store.get_opts(&path, options).await {
             Err(error) if is_missing_key(&error) => return Ok(Err(BucketError::NotFound)),
@@ -334,7 +336,12 @@ impl Client {
         Ok(Ok(Response::Object(result.bytes().await?.into(), version)))
     }
 
-    async fn put(&self, path: Path, bytes: Vec<u8>, condition: Condition) -> Result<Answer, Error> {
+    async fn put(
+        &self,
+        path: Path,
+        bytes: Vec<u8>,
+        condition: Condition,
+    ) -> Result<BucketResult, Error> {
         let is_conditional = condition != Condition::Always;
         let mode = match condition {
             Condition::Always => PutMode::Overwrite,
@@ -354,7 +361,7 @@ impl Client {
         }
     }
 
-    async fn delete(&self, paths: Vec<Path>) -> Result<Answer, Error> {
+    async fn delete(&self, paths: Vec<Path>) -> Result<BucketResult, Error> {
         let mut results = self.store.delete_stream(stream::iter(paths).map(Ok).boxed());
         while let Some(result) = results.next().await {
             if let Err(error) = result

@@ -26,7 +26,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use ringlog_partition::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use ringlog_partition::tier::bucket::{
+    BucketError, BucketResult, Condition, Request, Response, Version,
+};
 use ringlog_partition::tier::layout;
 use ringlog_shard::uring;
 use rustix::fs::OFlags;
@@ -163,7 +165,7 @@ impl Drop for Temporary {
 struct Directory(PathBuf);
 
 impl Directory {
-    fn answer(&self, request: Request) -> Answer {
+    fn answer(&self, request: Request) -> BucketResult {
         let result = match request {
             Request::Get { key, range } => self.get(&key, range),
             Request::Put { key, bytes, condition } => self.put(&key, &bytes, &condition),
@@ -229,7 +231,7 @@ impl Directory {
         Ok(Temporary { path, _shared_lock: lock })
     }
 
-    fn get(&self, key: &str, range: Option<Range<u64>>) -> io::Result<Answer> {
+    fn get(&self, key: &str, range: Option<Range<u64>>) -> io::Result<BucketResult> {
         let path = self.path(key)?;
         let Some(mut file) = found(File::open(&path))? else {
             return fs::metadata(&self.0).map(|_| Err(BucketError::NotFound));
@@ -256,7 +258,7 @@ impl Directory {
         Ok(Ok(Response::Object(bytes, version)))
     }
 
-    fn put(&self, key: &str, bytes: &[u8], condition: &Condition) -> io::Result<Answer> {
+    fn put(&self, key: &str, bytes: &[u8], condition: &Condition) -> io::Result<BucketResult> {
         let path = self.path(key)?;
         let temporary = self.temporary()?;
         let mut file = writing().create_new(true).open(&temporary.path)?;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::{Arc, mpsc};
 
-use ringlog_partition::tier::bucket::{Answer, BucketError, Request};
+use ringlog_partition::tier::bucket::{BucketError, BucketResult, Request};
 
 /// The most requests that a store runs at the same time, for all shards together. Each takes a
 /// socket or a file, so the broker reserves that many file descriptors.
@@ -23,7 +23,7 @@ const MESSAGE_START: &str = " (message: \"";
 const MESSAGE_END: &str = "\")";
 
 /// Receives the answer to one request, on any thread. It must not block.
-pub type Done = Box<dyn FnOnce(Answer) + Send>;
+pub type Done = Box<dyn FnOnce(BucketResult) + Send>;
 
 /// Something that answers requests to a bucket.
 pub trait Store: Debug + Send + Sync {
@@ -98,7 +98,7 @@ fn open_cloud(
 ///
 /// # Errors
 /// See [`BucketError`].
-pub fn ask(store: &dyn Store, request: Request) -> Answer {
+pub fn ask(store: &dyn Store, request: Request) -> BucketResult {
     let (sender, answer) = mpsc::channel();
     store.send(request, Box::new(move |answer| drop(sender.send(answer))));
     answer.recv().unwrap_or_else(|_| Err(ended()))

@@ -14,10 +14,14 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
                       frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 /// A response. Several responses may share the bytes of one body.
-pub(crate) type Reply = Response<Full<Bytes>>;
+pub(crate) type HttpResponse = Response<Full<Bytes>>;
 
 /// A response that no browser caches, runs as a script of another site, or shows in a frame.
-pub(crate) fn reply(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Reply {
+pub(crate) fn reply(
+    status: StatusCode,
+    kind: &'static str,
+    body: impl Into<Bytes>,
+) -> HttpResponse {
     let mut reply = Response::new(Full::new(body.into()));
     *reply.status_mut() = status;
     for (name, value) in [
@@ -33,6 +37,6 @@ pub(crate) fn reply(status: StatusCode, kind: &'static str, body: impl Into<Byte
 }
 
 /// A response with one line of plain text.
-pub(crate) fn text(status: StatusCode, line: &str) -> Reply {
+pub(crate) fn text(status: StatusCode, line: &str) -> HttpResponse {
     reply(status, "text/plain; charset=utf-8", format!("{line}\n"))
 }

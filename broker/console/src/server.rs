@@ -35,7 +35,7 @@ use crate::body::{OnBody, SMALL_BYTES};
 use crate::certificates::{AnyCertificate, Chain};
 use crate::guard::check_browser;
 use crate::lock::lock;
-use crate::reply::Reply;
+use crate::reply::HttpResponse;
 use crate::shards::{Endpoint, Endpoints};
 use crate::{registry, reply};
 
@@ -237,7 +237,12 @@ async fn drain(mut stream: &mut dyn Stream) -> std::io::Result<()> {
     Ok(())
 }
 
-async fn route(site: &Site, request: Request<Incoming>, peer: IpAddr, chain: Chain) -> Reply {
+async fn route(
+    site: &Site,
+    request: Request<Incoming>,
+    peer: IpAddr,
+    chain: Chain,
+) -> HttpResponse {
     let path = request.uri().path();
     let mut reply = match (Endpoint::at(path), &site.console) {
         (Some(endpoint), _) if request.method() == Method::GET => {

@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use crate::health;
 use crate::health::{BrokerSnapshot, Verdict};
 use crate::lag::GroupMetrics;
-use crate::reply::{JSON, Reply, reply};
+use crate::reply::{HttpResponse, JSON, reply};
 
 /// The most requests that may wait for the thread. Only a flood at a silent shard reaches it.
 const WAITING_MAX: usize = 256;
@@ -53,28 +53,28 @@ impl Endpoint {
 }
 
 /// What an endpoint answers.
-pub(crate) struct Answer {
+pub(crate) struct EndpointResponse {
     /// Whether the HTTP status is 200. Otherwise it is 503.
     is_good: bool,
     kind: &'static str,
     pub body: Bytes,
 }
 
-impl Answer {
-    fn of_silent_shard() -> Answer {
-        Answer { is_good: false, kind: TEXT, body: "a shard does not answer\n".into() }
+impl EndpointResponse {
+    fn of_silent_shard() -> EndpointResponse {
+        EndpointResponse { is_good: false, kind: TEXT, body: "a shard does not answer\n".into() }
     }
 }
 
-impl From<Answer> for Reply {
-    fn from(Answer { is_good, kind, body }: Answer) -> Reply {
+impl From<EndpointResponse> for HttpResponse {
+    fn from(EndpointResponse { is_good, kind, body }: EndpointResponse) -> HttpResponse {
         reply(if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, kind, body)
     }
 }
 
 /// A handle to the thread, which ends with the last clone.
 #[derive(Clone)]
-pub(crate) struct Endpoints(SyncSender<(Endpoint, oneshot::Sender<Answer>)>);
+pub(crate) struct Endpoints(SyncSender<(Endpoint, oneshot::Sender<EndpointResponse>)>);
 
 impl Endpoints {
     pub(crate) fn start(mut shards: Shards) -> io::Result<Endpoints> {
@@ -93,11 +93,11 @@ impl Endpoints {
         Ok(Endpoints(sender))
     }
 
-    pub(crate) async fn get(&self, endpoint: Endpoint) -> Answer {
+    pub(crate) async fn get(&self, endpoint: Endpoint) -> EndpointResponse {
         let (to, answer) = oneshot::channel();
         // If the queue is full, `to` is dropped, and that ends the wait below.
         let _ = self.0.try_send((endpoint, to));
-        answer.await.unwrap_or_else(|_| Answer::of_silent_shard())
+        answer.await.unwrap_or_else(|_| EndpointResponse::of_silent_shard())
     }
 }
 
@@ -151,16 +151,16 @@ impl Shards {
         (self.clocks.now)().saturating_duration_since(cached.at) < CACHE_TIME
     }
 
-    fn metrics(&mut self) -> Answer {
+    fn metrics(&mut self) -> EndpointResponse {
         if let Some(cached) = self.page.as_ref().filter(|cached| self.is_fresh(cached)) {
-            return Answer { is_good: true, kind: TEXT, body: cached.value.clone() };
+            return EndpointResponse { is_good: true, kind: TEXT, body: cached.value.clone() };
         }
         // Drop the old page first, so that two pages are not in memory at once.
         self.page = None;
         let survey = self.take_survey(Detail::All { partitions_max: PARTITIONS_MAX });
         if survey.snapshots.len() < survey.shards {
             // Sums that lack one shard would look like counters that were reset.
-            return Answer::of_silent_shard();
+            return EndpointResponse::of_silent_shard();
         }
         let info = ProcessInfo {
             process: process::stats(),
@@ -176,14 +176,14 @@ impl Shards {
         }
         let page: Bytes = page.into();
         self.page = Some(Cached { at: (self.clocks.now)(), value: page.clone() });
-        Answer { is_good: true, kind: TEXT, body: page }
+        EndpointResponse { is_good: true, kind: TEXT, body: page }
     }
 
-    fn health(&mut self) -> Answer {
+    fn health(&mut self) -> EndpointResponse {
         answer_of(&health::health(self.fresh_survey()))
     }
 
-    fn ready(&mut self) -> Answer {
+    fn ready(&mut self) -> EndpointResponse {
         let verdict = health::ready(self.fresh_survey());
         self.was_ready |= verdict.is_good;
         answer_of(&verdict)
@@ -191,7 +191,7 @@ impl Shards {
 
     /// Once the broker has caught up, this answers like `/ready`. Otherwise a burst that makes all
     /// followers lag would take all brokers out of service.
-    fn caught_up(&mut self) -> Answer {
+    fn caught_up(&mut self) -> EndpointResponse {
         let ready = self.ready();
         if self.has_caught_up {
             return ready;
@@ -251,6 +251,6 @@ pub(crate) fn request_snapshots(remote: &Remote<Query>, detail: Detail) -> Recei
     answers
 }
 
-fn answer_of(verdict: &Verdict) -> Answer {
-    Answer { is_good: verdict.is_good, kind: JSON, body: verdict.line().into() }
+fn answer_of(verdict: &Verdict) -> EndpointResponse {
+    EndpointResponse { is_good: verdict.is_good, kind: JSON, body: verdict.line().into() }
 }

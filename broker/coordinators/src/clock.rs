@@ -78,7 +78,7 @@ impl Clock {
             }
         }
         for command in &mut output.commands {
-            if let txn::Command::Reply { response: txn::Response::Describe(described), .. } =
+            if let txn::Command::Respond { response: txn::Response::Describe(described), .. } =
                 command
             {
                 self.to_wall(&mut described.transaction_start_time_ms);

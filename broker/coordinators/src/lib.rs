@@ -24,7 +24,8 @@ use std::fmt::{self, Display, Write};
 
 pub use clock::Clock;
 pub use machine::{
-    Answer, Command, CoordinatorRequest, Decision, Event, Machine, QueryKind, StepContext,
+    Command, CoordinatorRequest, CoordinatorResponse, Decision, Event, Machine, QueryKind,
+    StepContext,
 };
 pub use replay::{Read, Replay, Replayed, UnreadableRecord, replay};
 pub use request::TypedRequest;

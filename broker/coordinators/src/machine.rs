@@ -91,7 +91,7 @@ impl CoordinatorRequest {
 
 /// A coordinator's answer.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum CoordinatorResponse {
     /// From a group coordinator.
     Group(group::Response),
     /// From a transaction coordinator.
@@ -100,22 +100,26 @@ pub enum Answer {
     Share(StateResult),
 }
 
-impl Answer {
+impl CoordinatorResponse {
     /// The approximate bytes of memory that the response takes. Only responses that can be large
     /// are measured.
     pub fn bytes(&self) -> usize {
         match self {
-            Answer::Group(response) => response.bytes(),
-            Answer::Transaction(response) => response.bytes(),
-            Answer::Share(result) => result.as_ref().map_or(0, |it| size_of_val(&*it.batches)),
+            CoordinatorResponse::Group(response) => response.bytes(),
+            CoordinatorResponse::Transaction(response) => response.bytes(),
+            CoordinatorResponse::Share(result) => {
+                result.as_ref().map_or(0, |it| size_of_val(&*it.batches))
+            }
         }
     }
 
     /// The response of a share coordinator, or the error that kept it from answering.
-    pub fn state_result(answer: Result<Answer, ErrorCode>) -> StateResult {
+    pub fn state_result(answer: Result<CoordinatorResponse, ErrorCode>) -> StateResult {
         match answer {
-            Ok(Answer::Share(result)) => result,
-            Ok(Answer::Group(_) | Answer::Transaction(_)) => wrong_answer("StateRequest"),
+            Ok(CoordinatorResponse::Share(result)) => result,
+            Ok(CoordinatorResponse::Group(_) | CoordinatorResponse::Transaction(_)) => {
+                wrong_answer("StateRequest")
+            }
             Err(code) => Err(StateError { code, message: None }),
         }
     }
@@ -141,11 +145,11 @@ pub enum Command {
     /// Ask the controller for the internal topics of a streams group.
     CreateTopics(group::streams::TopicCreation),
     /// Send a response.
-    Reply {
+    Respond {
         /// The request to answer.
         to: Ticket,
         /// The response.
-        answer: Answer,
+        answer: CoordinatorResponse,
     },
     /// Markers go to the partitions of a transaction.
     WriteMarkers(Markers),
@@ -285,7 +289,7 @@ impl Machine {
             (State::Shares(shares), Event::Share(to, key, request)) => {
                 let env = Environment { clock, end_offset, topics: &topics };
                 let (record, result) = shares.request(env, &key, request);
-                let reply = Command::Reply { to, answer: Answer::Share(result) };
+                let reply = Command::Respond { to, answer: CoordinatorResponse::Share(result) };
                 of_shares(record.as_slice(), Some(reply))
             }
             (State::Shares(shares), Event::SharedTopicsDeleted(topics)) => {
@@ -297,7 +301,12 @@ impl Machine {
 
     /// Answers a [`QueryKind`]. The replay need not have ended: the answer is as of its last
     /// record.
-    pub fn query(&mut self, event: Event, clock: Clock, topics: ImageView<'_>) -> Answer {
+    pub fn query(
+        &mut self,
+        event: Event,
+        clock: Clock,
+        topics: ImageView<'_>,
+    ) -> CoordinatorResponse {
         assert!(event.query().is_some(), "only a query may come before the end of the replay");
         let new_uuid = &mut Uuid::default;
         let next_producer_id = &mut || None;
@@ -305,7 +314,7 @@ impl Machine {
         let mut decision = self.step(event, context);
         assert!(decision.records.is_empty(), "a query changes nothing");
         match decision.commands.pop() {
-            Some(Command::Reply { answer, .. }) => answer,
+            Some(Command::Respond { answer, .. }) => answer,
             other => unreachable!("a query is answered at once, not with {other:?}"),
         }
     }
@@ -381,8 +390,8 @@ fn of_groups(mut output: group::Output, clock: Clock) -> Decision {
     let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
     let commands = commands.into_iter().map(|command| match command {
         group::Command::CreateTopics(creation) => Command::CreateTopics(creation),
-        group::Command::Reply { to, response } => {
-            Command::Reply { to, answer: Answer::Group(response) }
+        group::Command::Respond { to, response } => {
+            Command::Respond { to, answer: CoordinatorResponse::Group(response) }
         }
         group::Command::CallState(call) => Command::CallState(call),
     });
@@ -394,8 +403,8 @@ fn of_transactions(mut output: txn::Output, clock: Clock) -> Decision {
     let txn::Output { records, commands } = output;
     let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
     let commands = commands.into_iter().map(|command| match command {
-        txn::Command::Reply { to, response } => {
-            Command::Reply { to, answer: Answer::Transaction(response) }
+        txn::Command::Respond { to, response } => {
+            Command::Respond { to, answer: CoordinatorResponse::Transaction(response) }
         }
         txn::Command::WriteMarkers(markers) => Command::WriteMarkers(markers),
     });

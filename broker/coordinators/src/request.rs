@@ -1,7 +1,7 @@
 //! Pairs each request to a group or transaction coordinator with the type of its response.
 //!
-//! Between shards, all requests travel as [`CoordinatorRequest`] and all responses as [`Answer`].
-//! So the code that queues and routes them is compiled only once.
+//! Between shards, all requests travel as [`CoordinatorRequest`] and all responses as
+//! [`CoordinatorResponse`]. So the code that queues and routes them is compiled only once.
 
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::Kind;
@@ -15,7 +15,7 @@ use ringlog_wire::api::{
 };
 
 use crate::group::{self, GroupError, share, streams};
-use crate::{Answer, CoordinatorRequest, txn};
+use crate::{CoordinatorRequest, CoordinatorResponse, txn};
 
 /// A request to a coordinator that names the type of its response.
 pub trait TypedRequest: 'static {
@@ -31,7 +31,7 @@ pub trait TypedRequest: 'static {
     ///
     /// # Panics
     /// If the answer belongs to another type of request.
-    fn response(answer: Answer) -> Self::Response;
+    fn response(answer: CoordinatorResponse) -> Self::Response;
 }
 
 pub(crate) fn wrong_answer(request: &str) -> ! {
@@ -53,8 +53,8 @@ macro_rules! pairs {
                 CoordinatorRequest::$coordinator(Box::new(|to| $event(to, self).into()))
             }
 
-            fn response(answer: Answer) -> $response {
-                if let Answer::$coordinator(inner) = answer $(&& let $variant(inner) = inner)+ {
+            fn response(answer: CoordinatorResponse) -> $response {
+                if let CoordinatorResponse::$coordinator(inner) = answer $(&& let $variant(inner) = inner)+ {
                     return inner;
                 }
                 wrong_answer(stringify!($request))

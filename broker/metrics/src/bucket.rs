@@ -4,7 +4,7 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ringlog_partition::tier::bucket::{Answer, BucketError, Request, Response};
+use ringlog_partition::tier::bucket::{BucketError, BucketResult, Request, Response};
 
 use crate::status::{BucketMetrics, BucketStatus};
 use crate::text::{Kind, Text};
@@ -43,7 +43,7 @@ pub struct BucketTraffic {
 
 impl BucketTraffic {
     /// Counts a request that has ended. A missing key or a failed condition is not an error.
-    pub fn count(&self, asked: Asked, answer: &Answer) {
+    pub fn count(&self, asked: Asked, answer: &BucketResult) {
         self.requests[asked.kind].fetch_add(1, Relaxed);
         let (counter, amount) = match answer {
             Ok(Response::Object(bytes, _)) => (&self.received_bytes, bytes.len()),

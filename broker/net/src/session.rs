@@ -11,7 +11,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use ringlog_api::Reply;
+use ringlog_api::EncodedResponse;
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::waits::Client;
@@ -61,7 +61,7 @@ enum Slot<S> {
     Waiting(Started),
     /// The reply, or `None` for a Produce with acks = 0, and the bytes that it counts as queued.
     Ready {
-        reply: Option<Reply<S>>,
+        reply: Option<EncodedResponse<S>>,
         bytes: usize,
         started: Started,
     },
@@ -389,11 +389,11 @@ impl<S: Deref<Target = [u8]>> Session<S> {
 
     /// Stores the reply to request `sequence`; `None` means that nothing is sent. Returns the value
     /// that was passed to [`Session::begin`].
-    pub fn answer(&mut self, sequence: u64, reply: Option<Reply<S>>) -> Started {
+    pub fn answer(&mut self, sequence: u64, reply: Option<EncodedResponse<S>>) -> Started {
         self.blocking_request.take_if(|it| *it == sequence);
         let index = sequence.checked_sub(self.first).expect("a request is answered once");
         // The oldest request's reply is sent at once, so it does not count as queued.
-        let bytes = if index == 0 { 0 } else { reply.as_ref().map_or(0, Reply::size) };
+        let bytes = if index == 0 { 0 } else { reply.as_ref().map_or(0, EncodedResponse::size) };
         self.ready_bytes += bytes;
         let slot = &mut self.slots[usize::try_from(index).expect("a small index")];
         let Slot::Waiting(started) = *slot else { panic!("a request is answered once") };
@@ -410,7 +410,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         })
     }
 
-    /// The requests whose replies [`Session::next_reply`] can take now.
+    /// The requests whose replies [`Session::next_response`] can take now.
     pub fn leaving(&self) -> impl Iterator<Item = Started> {
         self.slots.iter().map_while(|slot| match slot {
             Slot::Waiting(_) => None,
@@ -419,7 +419,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     }
 
     /// The next reply in request order, if it is ready.
-    pub fn next_reply(&mut self) -> Option<Reply<S>> {
+    pub fn next_response(&mut self) -> Option<EncodedResponse<S>> {
         while let Some(&Slot::Ready { bytes, .. }) = self.slots.front() {
             self.first += 1;
             self.ready_bytes -= bytes;
@@ -444,8 +444,8 @@ mod tests {
         Started { key: 0, at: Instant::now(), held_ms: 0, bytes: 0 }
     }
 
-    fn reply(n: u8) -> Option<Reply<&'static [u8]>> {
-        Some(Reply { splices: vec![(1, &[0; 9])], ..Reply::from(vec![n]) })
+    fn reply(n: u8) -> Option<EncodedResponse<&'static [u8]>> {
+        Some(EncodedResponse { splices: vec![(1, &[0; 9])], ..EncodedResponse::from(vec![n]) })
     }
 
     #[test]
@@ -475,14 +475,14 @@ mod tests {
         let b = s.begin(started());
         let c = s.begin(started());
         s.answer(c, reply(3));
-        assert!(s.next_reply().is_none());
+        assert!(s.next_response().is_none());
         assert_eq!(s.ready_bytes(), 10, "it waits for an earlier one");
         s.answer(a, reply(1));
-        assert_eq!(s.next_reply().unwrap().bytes, [1]);
-        assert!(s.next_reply().is_none());
+        assert_eq!(s.next_response().unwrap().bytes, [1]);
+        assert!(s.next_response().is_none());
         assert_eq!(s.ready_bytes(), 10);
         s.answer(b, None);
-        assert_eq!(s.next_reply().unwrap().bytes, [3], "silence takes a turn but no bytes");
+        assert_eq!(s.next_response().unwrap().bytes, [3], "silence takes a turn but no bytes");
         assert_eq!((s.inflight(), s.ready_bytes()), (0, 0));
     }
 

@@ -22,7 +22,7 @@ const WALK_BYTES: u64 = 256 << 10;
 
 /// A record found by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimeAnswer {
+pub struct TimestampAndOffset {
     /// Its offset.
     pub offset: i64,
     /// Its timestamp.
@@ -49,7 +49,10 @@ impl OpenBatch {
     ///
     /// # Errors
     /// The records cannot be read.
-    pub fn search(&self, codecs: &mut Codecs) -> Result<Result<TimeAnswer, i64>, BatchError> {
+    pub fn search(
+        &self,
+        codecs: &mut Codecs,
+    ) -> Result<Result<TimestampAndOffset, i64>, BatchError> {
         let (batch, _) = Batch::parse(&self.bytes)?;
         let header = *batch.header();
         let offset = |delta: i32| header.base_offset + i64::from(delta);
@@ -62,7 +65,7 @@ impl OpenBatch {
         })?;
         Ok(match found {
             None => Err(header.next_offset()),
-            Some(seen) => Ok(TimeAnswer {
+            Some(seen) => Ok(TimestampAndOffset {
                 offset: offset(seen.offset_delta),
                 timestamp: timestamp(&seen),
                 leader_epoch: header.partition_leader_epoch,
@@ -73,7 +76,7 @@ impl OpenBatch {
 
 /// The result of searching one batch.
 enum InBatch {
-    Found(TimeAnswer),
+    Found(TimestampAndOffset),
     Open(OpenBatch),
 }
 
@@ -81,7 +84,7 @@ enum InBatch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimePlan {
     /// The record was found.
-    Found(TimeAnswer),
+    Found(TimestampAndOffset),
     /// Search this compressed batch. An answer at or after `upto` means "not found". If the batch
     /// has no answer, retry from the offset that its search returns.
     Open(OpenBatch),
@@ -98,7 +101,7 @@ pub enum TimePlan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimeStep {
     /// The record was found.
-    Found(TimeAnswer),
+    Found(TimestampAndOffset),
     /// As [`TimePlan::Open`].
     Open(OpenBatch),
     /// No record below `upto` has a timestamp at or after the target.
@@ -261,7 +264,7 @@ fn find_in_batch(header: &BatchHeader, bytes: &[u8], from: i64, target: i64) -> 
     }
     let answer = |offset: i64, timestamp: i64| {
         let leader_epoch = header.partition_leader_epoch;
-        InBatch::Found(TimeAnswer { offset, timestamp, leader_epoch })
+        InBatch::Found(TimestampAndOffset { offset, timestamp, leader_epoch })
     };
     let has_every_offset = header.records_count > header.last_offset_delta;
     if has_every_offset && header.timestamp_type() == TimestampType::LogAppendTime {

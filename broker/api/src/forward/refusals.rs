@@ -58,10 +58,10 @@ use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::{Reply, ReplyTo, config_results};
+use crate::{EncodedResponse, ResponseTarget, config_results};
 
 /// Makes the reply in which everything that was asked for fails with this code and message.
-type Refuse = Box<dyn FnOnce(ReplyTo, ErrorCode, Option<String>) -> Reply<Slice>>;
+type Refuse = Box<dyn FnOnce(ResponseTarget, ErrorCode, Option<String>) -> EncodedResponse<Slice>>;
 
 /// What a broker needs to know about a request that it forwards.
 pub struct Forwardable {
@@ -80,7 +80,8 @@ impl Forwardable {
         elements: usize,
         refuse: impl FnOnce(ErrorCode, Option<String>) -> R + 'static,
     ) -> Forwardable {
-        let refuse = Box::new(|to: ReplyTo, code, message| to.answer(&refuse(code, message)));
+        let refuse =
+            Box::new(|to: ResponseTarget, code, message| to.answer(&refuse(code, message)));
         let errors =
             |version, body: &[u8]| R::read(version, body).map_or(Vec::new(), |it| it.errors());
         Forwardable { timeout_ms, elements, refuse, errors }

@@ -110,12 +110,12 @@ impl FoundingThread {
                         self.inbound.refuse(core, frame.conn, &why);
                         continue;
                     }
-                    it.reply_to().answer(&self.own).bytes
+                    it.response_target().answer(&self.own).bytes
                 }
                 Ok(Parsed::Request(it)) => {
                     let apis = SERVED.into_iter().chain(OF_LOGINS);
                     let api_keys = apis.map(api::api_versions::range).collect();
-                    it.reply_to()
+                    it.response_target()
                         .answer(&ApiVersionsResponse { api_keys, ..Default::default() })
                         .bytes
                 }

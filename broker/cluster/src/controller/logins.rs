@@ -46,7 +46,7 @@ pub enum Guarded {
     Refused,
 }
 
-struct DelayedReply {
+struct DelayedResponse {
     due_ms: i64,
     conn: ConnId,
     reply: Vec<u8>,
@@ -57,7 +57,7 @@ pub struct Logins {
     settings: Option<Arc<LoginSettings>>,
     by_connection: FxHashMap<ConnId, (Login, IpAddr)>,
     /// The last replies to failed logins, ascending by the time at which they are due.
-    delayed: VecDeque<DelayedReply>,
+    delayed: VecDeque<DelayedResponse>,
     security: SecurityImage,
     /// It is random until the log has metadata.
     cluster_id: Arc<str>,
@@ -171,7 +171,7 @@ impl Logins {
             _ if closes => {
                 // The time must lie ahead, or no timer would be set for it.
                 let due_ms = now_ms + login.settings().failure_delay_ms.max(1);
-                self.delayed.push_back(DelayedReply { due_ms, conn, reply });
+                self.delayed.push_back(DelayedResponse { due_ms, conn, reply });
                 Guarded::Refused
             }
             Some(Event::LoggedIn(principal)) => {
@@ -187,7 +187,7 @@ impl Logins {
     /// Closes the connections whose login has failed or takes too long.
     pub fn poll<M: Send + 'static>(&mut self, core: &mut Core<M>, lines: &mut LogLimiter) {
         while self.deadline_ms().is_some_and(|due_ms| due_ms <= core.steady_ms())
-            && let Some(DelayedReply { conn, reply, .. }) = self.delayed.pop_front()
+            && let Some(DelayedResponse { conn, reply, .. }) = self.delayed.pop_front()
         {
             core.send(conn, &reply);
             core.close(conn);

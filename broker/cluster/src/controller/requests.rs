@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ringlog_api::controller::{Answer, Call};
+use ringlog_api::controller::{Call, ControllerOutcome};
 use ringlog_api::guard::{Audit, Policy};
 use ringlog_api::right::{Right, Screened};
 use ringlog_api::table::{ControllerHandler, Forwarding, ListenerKind, Row};
-use ringlog_api::{BadRequest, Outcome, ReplyTo, Request, forward, table};
+use ringlog_api::{BadRequest, Outcome, Request, ResponseTarget, forward, table};
 use ringlog_config::random_uuid;
 use ringlog_controller::decisions::ControllerNode;
 use ringlog_metadata::access::{Authorizer, Principal};
@@ -56,7 +56,7 @@ enum Waiting {
     /// This response is sent when the log is committed up to this record.
     Commit(Position, Vec<u8>),
     /// This fetch is answered when there is news, or at this time.
-    Fetch(ReplyTo, Box<FetchRequest>, i64),
+    Fetch(ResponseTarget, Box<FetchRequest>, i64),
 }
 
 impl Waiting {
@@ -154,14 +154,16 @@ impl Requests {
                 probes.acquit(alive);
                 probes.suspect(node, suspect, Suspicion::Replaced);
                 Ok(match answer {
-                    Answer::Now(response) => Waiting::Ready(response),
-                    Answer::WhenCommitted(response) => {
+                    ControllerOutcome::Now(response) => Waiting::Ready(response),
+                    ControllerOutcome::WhenCommitted(response) => {
                         Waiting::Commit(node.quorum.log().last(), response)
                     }
-                    Answer::NotActive => Waiting::Ready(forward::not_controller(&request)?),
-                    Answer::Fetch(fetch) => {
+                    ControllerOutcome::NotActive => {
+                        Waiting::Ready(forward::not_controller(&request)?)
+                    }
+                    ControllerOutcome::Fetch(fetch) => {
                         let until_ms = now_ms + i64::from(fetch.max_wait_ms).min(FETCH_WAIT_MS_MAX);
-                        Waiting::Fetch(request.reply_to(), fetch, until_ms)
+                        Waiting::Fetch(request.response_target(), fetch, until_ms)
                     }
                 })
             });
@@ -244,7 +246,10 @@ impl Requests {
 }
 
 /// Like [`run`], but only as far as the client's rights go.
-fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, RequestError> {
+fn run_if_allowed(
+    call: &mut Call<'_>,
+    request: &Request<'_>,
+) -> Result<ControllerOutcome, RequestError> {
     let row = row_of(request.api.key).expect("the request's header was checked");
     if row.forwarding != Forwarding::Never && call.policy.authorizer.is_some() {
         // The check of the rights decodes such a request.
@@ -265,19 +270,23 @@ fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, 
         Ok(None) => run(call, request),
         Ok(Some(Screened { body, complete })) => {
             Ok(match run(call, &Request { body: &body, ..*request })? {
-                Answer::Now(response) => Answer::Now(complete(response).bytes),
-                Answer::WhenCommitted(response) => Answer::WhenCommitted(complete(response).bytes),
+                ControllerOutcome::Now(response) => {
+                    ControllerOutcome::Now(complete(response).bytes)
+                }
+                ControllerOutcome::WhenCommitted(response) => {
+                    ControllerOutcome::WhenCommitted(complete(response).bytes)
+                }
                 other => other,
             })
         }
-        Err(Outcome::Reply(refusal)) => Ok(Answer::Now(refusal.bytes)),
+        Err(Outcome::Respond(refusal)) => Ok(ControllerOutcome::Now(refusal.bytes)),
         Err(Outcome::Close(why) | Outcome::TooLarge(why)) => Err(RequestError::Denied(why)),
         Err(_) => unreachable!("a refusal is a reply or closes the connection"),
     }
 }
 
 /// Runs one request.
-fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, RequestError> {
+fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<ControllerOutcome, RequestError> {
     let malformed = |error| BadRequest::Malformed { api: request.api.name, error };
     let row = row_of(request.api.key).expect("the request's header was checked");
     row.limit.check(request)?;
@@ -297,10 +306,16 @@ fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, RequestErro
 }
 
 /// Runs the request in an envelope, and wraps its response (`broker/KRAFT.md` F4).
-fn unwrap(call: &mut Call<'_>, outer: &Request<'_>, envelope: EnvelopeRequest) -> Answer {
-    let to = outer.reply_to();
+fn unwrap(
+    call: &mut Call<'_>,
+    outer: &Request<'_>,
+    envelope: EnvelopeRequest,
+) -> ControllerOutcome {
+    let to = outer.response_target();
     let refuse = |error_code| {
-        Answer::Now(to.answer(&EnvelopeResponse { error_code, ..Default::default() }).bytes)
+        ControllerOutcome::Now(
+            to.answer(&EnvelopeResponse { error_code, ..Default::default() }).bytes,
+        )
     };
     let wrap = |response: Vec<u8>, metadata_offset| {
         let response_data = response.get(frame::SIZE_BYTES..).map(<[u8]>::to_vec);
@@ -322,12 +337,12 @@ fn unwrap(call: &mut Call<'_>, outer: &Request<'_>, envelope: EnvelopeRequest) -
         return refuse(ErrorCode::UnsupportedVersion);
     };
     match run_if_allowed(call, &request) {
-        Ok(Answer::Now(response)) => Answer::Now(wrap(response, -1)),
-        Ok(Answer::WhenCommitted(response)) => {
-            Answer::WhenCommitted(wrap(response, call.node.quorum.log().last().offset))
+        Ok(ControllerOutcome::Now(response)) => ControllerOutcome::Now(wrap(response, -1)),
+        Ok(ControllerOutcome::WhenCommitted(response)) => {
+            ControllerOutcome::WhenCommitted(wrap(response, call.node.quorum.log().last().offset))
         }
-        Ok(Answer::NotActive) => refuse(ErrorCode::NotController),
-        Ok(Answer::Fetch(_)) | Err(_) => refuse(ErrorCode::InvalidRequest),
+        Ok(ControllerOutcome::NotActive) => refuse(ErrorCode::NotController),
+        Ok(ControllerOutcome::Fetch(_)) | Err(_) => refuse(ErrorCode::InvalidRequest),
     }
 }
 

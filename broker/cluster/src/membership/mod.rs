@@ -24,7 +24,7 @@ use ringlog_metadata::cluster::balance::{self, Collector, Disks};
 use ringlog_metadata::cluster::directories::{Directories, is_cordoned};
 use ringlog_metadata::cluster::membership::{Membership, Phase, RegistrationError, Request};
 use ringlog_metadata::cluster::observer::ObserverError;
-use ringlog_metadata::cluster::survey::Answers;
+use ringlog_metadata::cluster::survey::RetentionReports;
 use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_metadata::cluster::{admission, availability};
 use ringlog_metadata::topic_config::ConfigSources;
@@ -99,7 +99,7 @@ pub struct MembershipStart {
     /// Whether the thread only reports that decision, with the image, and never registers.
     pub is_dry_run: bool,
     /// What other brokers have told about their settings in earlier runs.
-    pub answers: Answers,
+    pub answers: RetentionReports,
     /// Whether a controller may have this broker's node id, because the node has or had both roles.
     pub is_controller: bool,
     /// Whether the broker has `--remote-storage`.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::Image;
 use ringlog_metadata::cluster::holds::Holds;
-use ringlog_metadata::cluster::survey::{Answers, RetentionCheck, SURVEY_FILE};
+use ringlog_metadata::cluster::survey::{RetentionCheck, RetentionReports, SURVEY_FILE};
 use ringlog_net::link::{Destination, Link};
 use ringlog_shard::fs::DataDir;
 use ringlog_wire::Address;
@@ -37,7 +37,7 @@ pub struct RetentionChecker {
     published: Arc<Holds>,
     data: DataDir,
     /// What the file holds, or is about to hold. `None` after a failed write.
-    saved: Option<Answers>,
+    saved: Option<RetentionReports>,
     is_saving: bool,
     /// Whether the last write has failed. Only the first failure in a row is logged.
     has_failed: bool,
@@ -45,7 +45,7 @@ pub struct RetentionChecker {
 
 impl RetentionChecker {
     /// `answers` are those in the file in `data`.
-    pub fn new(node_id: i32, data: DataDir, answers: Answers) -> RetentionChecker {
+    pub fn new(node_id: i32, data: DataDir, answers: RetentionReports) -> RetentionChecker {
         RetentionChecker {
             link: Link::to_broker("settings", node_id),
             survey: RetentionCheck::new(node_id, answers.clone()),

@@ -43,7 +43,7 @@ use self::problem::{Problem, parse};
 use self::sessions::{LoginForm, Requests, Sessions, User};
 use crate::body::read_body;
 use crate::lock::lock;
-use crate::reply::{JSON, Reply, reply};
+use crate::reply::{HttpResponse, JSON, reply};
 use crate::shards::{Endpoint, Endpoints};
 use crate::{guard, registry, reply};
 
@@ -157,7 +157,7 @@ impl Console {
         self: &Arc<Self>,
         request: Request<Incoming>,
         peer: IpAddr,
-    ) -> Reply {
+    ) -> HttpResponse {
         if let Err(why) = guard::check_host(request.headers(), &self.config.hosts) {
             self.node.status.lock().console.refused += 1;
             return reply::text(StatusCode::FORBIDDEN, why);
@@ -178,7 +178,7 @@ impl Console {
         self: &Arc<Self>,
         request: Request<Incoming>,
         peer: IpAddr,
-    ) -> Result<Reply, Problem> {
+    ) -> Result<HttpResponse, Problem> {
         if !guard::is_from_console(request.headers()) {
             return Err(Problem::other_site());
         }
@@ -246,7 +246,7 @@ impl Console {
         access: ConsoleAccess,
         user: Option<&User>,
         key: Option<&str>,
-    ) -> Reply {
+    ) -> HttpResponse {
         let (mode, why) = match access {
             ConsoleAccess::Open(_) => ("open", None),
             ConsoleAccess::Closed(why) => ("closed", Some(why)),
@@ -265,7 +265,7 @@ impl Console {
     }
 
     /// Sets the session's cookie. `value` may be followed by attributes.
-    fn with_cookie(&self, mut reply: Reply, value: &str) -> Reply {
+    fn with_cookie(&self, mut reply: HttpResponse, value: &str) -> HttpResponse {
         let secure = if self.has_tls { "; Secure" } else { "" };
         let cookie = format!("{}={value}; HttpOnly; SameSite=Strict{secure}", self.cookie_name);
         let cookie = HeaderValue::try_from(cookie).expect("a cookie has only letters and digits");
@@ -291,7 +291,7 @@ impl Console {
         self: &Arc<Self>,
         request: Request<Incoming>,
         peer: IpAddr,
-    ) -> Result<Reply, Problem> {
+    ) -> Result<HttpResponse, Problem> {
         let form: LoginForm = parse(&read_body(request, LOGIN_BYTES_MAX).await?)?;
         let user = Arc::new(form.into_user(&self.mechanisms)?);
         let permit = self.logins.clone().try_acquire_owned().map_err(|_| Problem::busy())?;
@@ -330,7 +330,7 @@ impl Console {
         user: Arc<User>,
         request: Request<Incoming>,
         peer: IpAddr,
-    ) -> Result<Reply, Problem> {
+    ) -> Result<HttpResponse, Problem> {
         let refresh = match guard::is_refresh(request.headers()).then(|| self.limiter.try_begin()) {
             // The page keeps what it shows, and asks again soon.
             Some(None) => return Ok(reply(StatusCode::NO_CONTENT, JSON, "")),

@@ -33,7 +33,7 @@ use crate::lock::lock;
 const DESCRIBED_GROUPS_MAX: usize = 500;
 
 /// The JSON of the response.
-type Answer = Result<Vec<u8>, Problem>;
+type OperationResult = Result<Vec<u8>, Problem>;
 
 pub(super) struct Operation {
     method: Method,
@@ -41,14 +41,14 @@ pub(super) struct Operation {
     name: &'static str,
     /// Whether the operation reads [`Call::health`].
     pub needs_health: bool,
-    pub run: fn(&mut Admin, &Call<'_>) -> Answer,
+    pub run: fn(&mut Admin, &Call<'_>) -> OperationResult,
 }
 
-const fn get(name: &'static str, run: fn(&mut Admin, &Call<'_>) -> Answer) -> Operation {
+const fn get(name: &'static str, run: fn(&mut Admin, &Call<'_>) -> OperationResult) -> Operation {
     Operation { method: Method::GET, name, needs_health: false, run }
 }
 
-const fn post(name: &'static str, run: fn(&mut Admin, &Call<'_>) -> Answer) -> Operation {
+const fn post(name: &'static str, run: fn(&mut Admin, &Call<'_>) -> OperationResult) -> Operation {
     Operation { method: Method::POST, name, needs_health: false, run }
 }
 
@@ -161,7 +161,7 @@ impl Call<'_> {
     }
 
     /// Logs a change that the cluster has accepted. The broker sees only its own address.
-    fn done(&self, action: &str, name: &str, result: impl Serialize) -> Answer {
+    fn done(&self, action: &str, name: &str, result: impl Serialize) -> OperationResult {
         let user = self.user;
         let peer = self.peer;
         tracing::info!(?user, %peer, action, ?name, "a change was made in the console");
@@ -169,11 +169,11 @@ impl Call<'_> {
     }
 }
 
-fn json(value: impl Serialize) -> Answer {
+fn json(value: impl Serialize) -> OperationResult {
     Ok(serde_json::to_vec(&value).expect("the keys of maps are texts or numbers"))
 }
 
-fn overview(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn overview(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     if !admin.may_describe_cluster()? {
         let why = "The overview needs the right Describe on the cluster.";
         return Err(Error::new(ErrorKind::NotAuthorized, why).into());
@@ -199,7 +199,7 @@ fn overview(admin: &mut Admin, call: &Call<'_>) -> Answer {
     }))
 }
 
-fn cluster(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn cluster(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     let status = admin.cluster_status()?;
     let elections = call.node.status.lock().elections.clone();
     // The cluster lists only the topics that the user may describe.
@@ -217,16 +217,16 @@ fn cluster(admin: &mut Admin, call: &Call<'_>) -> Answer {
 }
 
 /// The parameter `scope` is a [`Scope`] in JSON.
-fn settings(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn settings(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     json(admin.settings(&parse(call.parameter::<String>("scope")?.as_bytes())?)?)
 }
 
-fn create_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn create_topic(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     let topic: NewTopic = parse(call.body)?;
     call.done("create a topic", &topic.name, admin.create_topic(&topic)?)
 }
 
-fn change_settings(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn change_settings(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Change {
         scope: Scope,
@@ -238,7 +238,7 @@ fn change_settings(admin: &mut Admin, call: &Call<'_>) -> Answer {
     call.done("change settings", &scope.to_string(), ())
 }
 
-fn plan_trim(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn plan_trim(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Wish {
         name: String,
@@ -250,7 +250,7 @@ fn plan_trim(admin: &mut Admin, call: &Call<'_>) -> Answer {
 }
 
 /// Deletes exactly the messages that the user has seen in the preview.
-fn trim(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn trim(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Plan {
         name: String,
@@ -261,7 +261,7 @@ fn trim(admin: &mut Admin, call: &Call<'_>) -> Answer {
     call.done("delete records", &name, ())
 }
 
-fn abort_transaction(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn abort_transaction(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Place {
         topic: String,
@@ -273,7 +273,7 @@ fn abort_transaction(admin: &mut Admin, call: &Call<'_>) -> Answer {
     call.done("abort a transaction", &format!("{topic}-{partition} at {start_offset}"), ())
 }
 
-fn grow_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn grow_topic(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Growth {
         name: String,
@@ -289,13 +289,13 @@ struct Named {
     name: String,
 }
 
-fn delete_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn delete_topic(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     let Named { name } = parse(call.body)?;
     admin.delete_topic(&name)?;
     call.done("delete a topic", &name, ())
 }
 
-fn message(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn message(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     let topic: String = call.parameter("topic")?;
     let mut message =
         messages::one(admin, &topic, call.parameter("partition")?, call.parameter("offset")?)?;
@@ -303,7 +303,7 @@ fn message(admin: &mut Admin, call: &Call<'_>) -> Answer {
     json(message)
 }
 
-fn produce(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn produce(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Typed {
         topic: String,
@@ -321,7 +321,7 @@ fn produce(admin: &mut Admin, call: &Call<'_>) -> Answer {
     call.done("produce a message", &topic, admin.produce(&topic, message)?)
 }
 
-fn groups(admin: &mut Admin, _: &Call<'_>) -> Answer {
+fn groups(admin: &mut Admin, _: &Call<'_>) -> OperationResult {
     let mut listed = admin.list_groups()?;
     let others = listed.split_off(listed.len().min(DESCRIBED_GROUPS_MAX));
     let described = admin.describe_listed(listed)?.into_iter().map(|it| {
@@ -340,7 +340,7 @@ fn groups(admin: &mut Admin, _: &Call<'_>) -> Answer {
     json(Value::from_iter(described.chain(others)))
 }
 
-fn plan_reset(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn plan_reset(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Reset {
         name: String,
@@ -352,13 +352,13 @@ fn plan_reset(admin: &mut Admin, call: &Call<'_>) -> Answer {
 }
 
 /// Commits exactly the offsets that the user has seen in the preview.
-fn reset_group(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn reset_group(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     let plan: ResetPlan = parse(call.body)?;
     admin.apply_reset(&plan)?;
     call.done("reset a group's offsets", &plan.group, ())
 }
 
-fn delete_group(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn delete_group(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     let Named { name } = parse(call.body)?;
     admin.delete_group(&name)?;
     call.done("delete a group", &name, ())

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::attempts::TOO_MANY_LOGINS;
 use crate::body::BodyError;
-use crate::reply::{JSON, Reply, reply};
+use crate::reply::{HttpResponse, JSON, reply};
 
 #[derive(Debug)]
 pub(super) struct Problem {
@@ -77,8 +77,8 @@ impl From<BodyError> for Problem {
     }
 }
 
-impl From<Problem> for Reply {
-    fn from(problem: Problem) -> Reply {
+impl From<Problem> for HttpResponse {
+    fn from(problem: Problem) -> HttpResponse {
         reply(problem.status, JSON, json!({ "message": problem.message }).to_string())
     }
 }

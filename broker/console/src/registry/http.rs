@@ -22,7 +22,7 @@ use super::{Call, Service};
 use crate::body::{BodyError, SMALL_BYTES, read_body};
 use crate::certificates::Chain;
 use crate::guard;
-use crate::reply::{Reply, reply};
+use crate::reply::{HttpResponse, reply};
 
 /// For how long a request is tried again while the topic is not available.
 const RETRY_TIME: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ impl Service {
         request: hyper::Request<Incoming>,
         peer: IpAddr,
         chain: Chain,
-    ) -> Reply {
+    ) -> HttpResponse {
         self.start();
         let result = self.try_answer(request, peer, chain).await;
         let status = result.as_ref().map_or_else(Error::status, |_| 200);

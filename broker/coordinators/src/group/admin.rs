@@ -54,7 +54,7 @@ impl Groups {
             return self.delete_share_group(now, to, &id, out);
         }
         let response = self.delete(id, out);
-        out.reply(to, Response::Delete(response));
+        out.respond(to, Response::Delete(response));
     }
 
     /// Deletes an empty group and its offsets.

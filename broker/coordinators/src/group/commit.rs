@@ -120,7 +120,7 @@ impl Groups {
                 .collect(),
         };
         let topics = responses.into_iter().map(tell).collect();
-        out.reply(to, Response::Commit(OffsetCommitResponse { topics, ..Default::default() }));
+        out.respond(to, Response::Commit(OffsetCommitResponse { topics, ..Default::default() }));
     }
 
     pub(super) fn txn_commit(
@@ -179,7 +179,7 @@ impl Groups {
         };
         let topics = responses.into_iter().map(tell).collect();
         let response = TxnOffsetCommitResponse { topics, ..Default::default() };
-        out.reply(to, Response::TxnCommit(response));
+        out.respond(to, Response::TxnCommit(response));
     }
 
     /// Commits the valid partitions and returns all results. As in Kafka, topics with an unknown

@@ -316,7 +316,7 @@ pub enum Command {
     /// Asks the controller for the internal topics of a streams group.
     CreateTopics(streams::TopicCreation),
     /// Answers a request.
-    Reply {
+    Respond {
         /// The request to answer.
         to: Ticket,
         /// The answer.
@@ -339,7 +339,7 @@ pub struct Output {
 
 impl Output {
     /// Answers a request.
-    pub(crate) fn reply(&mut self, to: Ticket, response: Response) {
-        self.commands.push(Command::Reply { to, response });
+    pub(crate) fn respond(&mut self, to: Ticket, response: Response) {
+        self.commands.push(Command::Respond { to, response });
     }
 }

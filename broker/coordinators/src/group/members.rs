@@ -12,7 +12,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::classic::{self, ClassicGroup, Joining, Turn};
 use super::config::MEMBER_ID_BYTES_MAX;
-use super::consumer::{Answer, Member};
+use super::consumer::{GroupStepResult, Member};
 use super::event::{Output, Response};
 use super::kind::Group;
 use super::{Groups, Now, records};
@@ -40,15 +40,15 @@ impl Groups {
             Response::Join(JoinGroupResponse { member_id, error_code, ..Default::default() })
         };
         if group_id.is_empty() {
-            return out.reply(joining.to, refuse(ErrorCode::InvalidGroupId));
+            return out.respond(joining.to, refuse(ErrorCode::InvalidGroupId));
         }
         let instance_bytes = joining.request.group_instance_id.as_ref().map_or(0, String::len);
         if id.len().max(instance_bytes) > MEMBER_ID_BYTES_MAX {
-            return out.reply(joining.to, refuse(ErrorCode::InvalidRequest));
+            return out.respond(joining.to, refuse(ErrorCode::InvalidRequest));
         }
         let sessions = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
         if !sessions.contains(&joining.request.session_timeout_ms) {
-            return out.reply(joining.to, refuse(ErrorCode::InvalidSessionTimeout));
+            return out.respond(joining.to, refuse(ErrorCode::InvalidSessionTimeout));
         }
         let group = self.groups.get(group_id.as_str());
         let is_consumer_group = matches!(group, Some(Group::Consumer(_)));
@@ -59,13 +59,13 @@ impl Groups {
         if exists && !is_consumer_group && !matches!(group, Some(Group::Classic(_))) {
             let error_code = ErrorCode::InconsistentGroupProtocol;
             let response = JoinGroupResponse { error_code, ..Default::default() };
-            return out.reply(joining.to, Response::Join(response));
+            return out.respond(joining.to, Response::Join(response));
         }
         if !exists && !id.is_empty() {
-            return out.reply(joining.to, refuse(ErrorCode::UnknownMemberId));
+            return out.respond(joining.to, refuse(ErrorCode::UnknownMemberId));
         }
         if !self.has_room_for(&group_id, &joining) {
-            return out.reply(joining.to, refuse(ErrorCode::CoordinatorNotAvailable));
+            return out.respond(joining.to, refuse(ErrorCode::CoordinatorNotAvailable));
         }
         if is_consumer_group && exists {
             // A consumer group answers a classic-protocol member immediately.
@@ -73,7 +73,7 @@ impl Groups {
             let joined = self.on_consumer(at, &group_id, out, |group, at| {
                 group.classic_join(at, &client, version, &request, ids)
             });
-            return out.reply(to, joined.map_or_else(|error| refuse(error.code), Response::Join));
+            return out.respond(to, joined.map_or_else(|error| refuse(error.code), Response::Join));
         }
         if is_replaced && let Some(group) = self.groups.get(group_id.as_str()) {
             let tombstones = group.any().tombstones();
@@ -122,17 +122,17 @@ impl Groups {
         let refuse =
             |error_code| Response::Sync(SyncGroupResponse { error_code, ..Default::default() });
         if group_id.is_empty() {
-            return out.reply(to, refuse(ErrorCode::InvalidGroupId));
+            return out.respond(to, refuse(ErrorCode::InvalidGroupId));
         }
         let growth = match self.groups.get(group_id.as_str()) {
             Some(Group::Classic(group)) => group.growth_by(&request),
             Some(Group::Consumer(_)) => {
                 let synced = self.on_consumer(at, &group_id, out, |group, at| {
-                    group.classic_sync(at, &request).map(Answer::only)
+                    group.classic_sync(at, &request).map(GroupStepResult::only)
                 });
-                return out.reply(to, synced.map_or_else(|it| refuse(it.code), Response::Sync));
+                return out.respond(to, synced.map_or_else(|it| refuse(it.code), Response::Sync));
             }
-            _ => return out.reply(to, refuse(ErrorCode::UnknownMemberId)),
+            _ => return out.respond(to, refuse(ErrorCode::UnknownMemberId)),
         };
         let has_room = self.admit(&group_id, growth);
         self.on_classic(at.now_ms, &group_id, out, |group, turn| {
@@ -156,7 +156,7 @@ impl Groups {
             }
             Some(Group::Consumer(_)) => {
                 let result = self.on_consumer(at, &request.group_id, out, |group, at| {
-                    group.classic_heartbeat(at, request).map(Answer::only)
+                    group.classic_heartbeat(at, request).map(GroupStepResult::only)
                 });
                 result.map_or_else(|error| error.code, |response| response.error_code)
             }

@@ -183,20 +183,20 @@ impl Groups {
             Event::Heartbeat(to, Heartbeat { request }) => {
                 let error_code = self.heartbeat(now, &request, &mut out);
                 let response = HeartbeatResponse { error_code, ..Default::default() };
-                out.reply(to, Response::Heartbeat(response));
+                out.respond(to, Response::Heartbeat(response));
             }
             Event::Leave(to, Leave { version, request }) => {
                 let response = self.leave(now, version, request, &mut out);
-                out.reply(to, Response::Leave(response));
+                out.respond(to, Response::Leave(response));
             }
             Event::ConsumerHeartbeat(to, call) => {
                 let response = self.consumer_heartbeat(now, &call, ids, &mut out);
                 let response = response.unwrap_or_else(consumer::refused);
-                out.reply(to, Response::ConsumerHeartbeat(response));
+                out.respond(to, Response::ConsumerHeartbeat(response));
             }
             Event::ConsumerDescribe(to, ConsumerDescribe { group_id }) => {
                 let response = self.describe_consumers(now, group_id);
-                out.reply(to, Response::ConsumerDescribe(response));
+                out.respond(to, Response::ConsumerDescribe(response));
             }
             Event::Streams(event) => self.streams_step(now, event, &mut out),
             Event::Commit(to, Commit { version, request }) => {
@@ -207,16 +207,18 @@ impl Groups {
             }
             Event::Fetch(to, Fetch { version, require_stable, group }) => {
                 let response = self.fetch(version, require_stable, group, topics);
-                out.reply(to, Response::Fetch(response));
+                out.respond(to, Response::Fetch(response));
             }
-            Event::List(to, List { filters }) => out.reply(to, Response::List(self.list(&filters))),
+            Event::List(to, List { filters }) => {
+                out.respond(to, Response::List(self.list(&filters)))
+            }
             Event::Describe(to, Describe { version, group_id }) => {
-                out.reply(to, Response::Describe(self.describe(version, group_id)));
+                out.respond(to, Response::Describe(self.describe(version, group_id)));
             }
             Event::Delete(to, Delete { group_id }) => self.delete_any(now, to, group_id, &mut out),
             Event::DeleteOffsets(to, DeleteOffsets { request }) => {
                 let response = self.delete_offsets(request, topics, &mut out);
-                out.reply(to, Response::DeleteOffsets(response));
+                out.respond(to, Response::DeleteOffsets(response));
             }
             Event::EndTransaction { producer_id, committed, .. } => {
                 self.position += 1;

@@ -71,7 +71,7 @@ impl Transactions {
         };
         let transactional_id = transaction.transactional_id;
         let result = AddPartitionsToTxnResult { transactional_id, topic_results };
-        out.reply(to, Response::AddPartitions(result));
+        out.respond(to, Response::AddPartitions(result));
     }
 
     pub(super) fn add_offsets(
@@ -93,7 +93,7 @@ impl Transactions {
         let added = self.add(now_ms, claim, &wanted, 0, out);
         let error_code = fenced_since(2, version, added.err().unwrap_or(ErrorCode::None));
         let response = AddOffsetsToTxnResponse { throttle_time_ms: 0, error_code };
-        out.reply(to, Response::AddOffsets(response));
+        out.respond(to, Response::AddOffsets(response));
     }
 
     pub(super) fn verify(&mut self, now_ms: i64, to: Ticket, request: Verify, out: &mut Output) {
@@ -106,7 +106,7 @@ impl Transactions {
                 (topic, index, code)
             };
             let verified = partitions.into_iter().map(code).collect();
-            return out.reply(to, Response::Verify(verified));
+            return out.respond(to, Response::Verify(verified));
         }
         let config = &self.config;
         let wait_ms = config.add_partitions_to_txn_retry_backoff_max_ms;
@@ -128,7 +128,7 @@ impl Transactions {
         let added = self.add(now_ms, claim, &wanted, 2, out);
         let code = added.err().unwrap_or(ErrorCode::None);
         let told = partitions.into_iter().map(|(topic, index)| (topic, index, code)).collect();
-        out.reply(to, Response::Verify(told));
+        out.respond(to, Response::Verify(told));
     }
 
     /// The transactional id's state, if the claimed producer is current and the previous

@@ -23,8 +23,8 @@ pub struct Output {
 }
 
 impl Output {
-    pub(super) fn reply(&mut self, to: Ticket, response: Response) {
-        self.commands.push(Command::Reply { to, response });
+    pub(super) fn respond(&mut self, to: Ticket, response: Response) {
+        self.commands.push(Command::Respond { to, response });
     }
 }
 
@@ -32,7 +32,7 @@ impl Output {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// Answer a request.
-    Reply {
+    Respond {
         /// The request to answer.
         to: Ticket,
         /// The response.

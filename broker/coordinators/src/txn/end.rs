@@ -59,7 +59,7 @@ impl Transactions {
         let nothing = (NO_PRODUCER_ID, NO_PRODUCER_EPOCH);
         let bumps = version >= VERSION_OF_EPOCHS_MIN;
         let (producer_id, producer_epoch) = ended.ok().filter(|_| bumps).unwrap_or(nothing);
-        out.reply(
+        out.respond(
             to,
             Response::EndTxn(EndTxnResponse {
                 throttle_time_ms: 0,

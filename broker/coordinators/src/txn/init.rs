@@ -34,7 +34,7 @@ impl Transactions {
         let given = self.initialize(now_ms, &request, ids, out);
         let error_code = given.err().unwrap_or(ErrorCode::None);
         let (producer_id, producer_epoch) = given.unwrap_or((NO_PRODUCER_ID, NO_PRODUCER_EPOCH));
-        out.reply(
+        out.respond(
             to,
             Response::InitProducerId(InitProducerIdResponse {
                 throttle_time_ms: 0,

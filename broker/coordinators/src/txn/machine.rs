@@ -134,7 +134,7 @@ impl Transactions {
             Event::List(to, List { filters }) => self.list(now_ms, to, &filters, &mut out),
             Event::Inquire(to, request) => {
                 let findings = self.inquire(now_ms, &request, ids, &mut out);
-                out.reply(to, Response::Findings(findings));
+                out.respond(to, Response::Findings(findings));
             }
             Event::TopicsDeleted { topics } => self.topics_deleted(now_ms, &topics, &mut out),
         }

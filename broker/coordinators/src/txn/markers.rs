@@ -228,5 +228,5 @@ fn refuse(parked: Option<Parked>, out: &mut Output) {
     let Some(Parked { to, partitions, .. }) = parked else { return };
     let code = ErrorCode::ConcurrentTransactions;
     let told = partitions.into_iter().map(|(topic, index)| (topic, index, code)).collect();
-    out.reply(to, Response::Verify(told));
+    out.respond(to, Response::Verify(told));
 }

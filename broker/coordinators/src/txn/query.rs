@@ -28,7 +28,7 @@ impl Transactions {
                 described(transactional_id, &transaction, markers)
             }
         };
-        out.reply(to, Response::Describe(described));
+        out.respond(to, Response::Describe(described));
     }
 
     pub(super) fn list(&self, now_ms: i64, to: Ticket, filters: &Filters, out: &mut Output) {
@@ -54,7 +54,7 @@ impl Transactions {
             transaction_states: shown.collect(),
             findings: Vec::new(),
         };
-        out.reply(to, Response::List(response));
+        out.respond(to, Response::List(response));
     }
 }
 

@@ -15,7 +15,7 @@ use crate::image::RESOURCE_BROKER;
 use crate::topic_config::Source;
 use crate::{BrokerImage, Image};
 
-/// The file of [`Answers`] at the root of the data directory.
+/// The file of [`RetentionReports`] at the root of the data directory.
 pub const SURVEY_FILE: &str = "ringlog.survey";
 
 /// How often all brokers are asked again, in milliseconds. Their dynamic settings can change.
@@ -32,18 +32,18 @@ pub struct UnreadableLine(String);
 
 /// What the other brokers have answered, in this run or in earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answers {
+pub struct RetentionReports {
     brokers: BTreeSet<i32>,
     findings: BTreeMap<Guarded, Finding>,
 }
 
-impl Answers {
+impl RetentionReports {
     /// Reads the content of [`SURVEY_FILE`].
     ///
     /// # Errors
     /// Names the line that cannot be read.
-    pub fn parse(bytes: &[u8]) -> Result<Answers, UnreadableLine> {
-        let mut answers = Answers::default();
+    pub fn parse(bytes: &[u8]) -> Result<RetentionReports, UnreadableLine> {
+        let mut answers = RetentionReports::default();
         for line in String::from_utf8_lossy(bytes).lines().filter(|it| !it.starts_with('#')) {
             answers.parse_line(line).ok_or_else(|| UnreadableLine(line.into()))?;
         }
@@ -78,7 +78,7 @@ impl Answers {
 /// The progress of the survey.
 pub struct RetentionCheck {
     node_id: i32,
-    answers: Answers,
+    answers: RetentionReports,
     /// The broker epoch in which each broker has answered in the current round.
     answered_epochs: BTreeMap<i32, i64>,
     round_began_ms: i64,
@@ -90,7 +90,7 @@ pub struct RetentionCheck {
 
 impl RetentionCheck {
     /// A survey of broker `node_id` that continues from the `answers` of its earlier runs.
-    pub fn new(node_id: i32, answers: Answers) -> RetentionCheck {
+    pub fn new(node_id: i32, answers: RetentionReports) -> RetentionCheck {
         RetentionCheck {
             node_id,
             answers,
@@ -102,7 +102,7 @@ impl RetentionCheck {
     }
 
     /// All answers so far.
-    pub fn answers(&self) -> &Answers {
+    pub fn answers(&self) -> &RetentionReports {
         &self.answers
     }
 

@@ -8,7 +8,7 @@
 
 use ringlog_api::fetch::Grant;
 use ringlog_api::table::{ListenerKind, Row};
-use ringlog_api::{Reply, Request, table};
+use ringlog_api::{EncodedResponse, Request, table};
 use ringlog_metrics::Refused;
 use ringlog_metrics::outcomes::may_be_fixed_limit;
 use ringlog_metrics::refusals::{ExhaustedResource, Fault};
@@ -191,7 +191,7 @@ impl Clients {
             client_id: header.client_id,
             body,
         };
-        if row.has_large_reply || row.long_list(&request).is_some() {
+        if row.has_large_response || row.long_list(&request).is_some() {
             session.hold_behind(sequence);
         }
         self.begin_request(cx, components, row, &request, frame.len())
@@ -240,7 +240,7 @@ impl Clients {
         {
             session.share.charge(decompressed);
         }
-        self.send_replies(cx);
+        self.send_responses(cx);
         Frame::Handled
     }
 
@@ -262,7 +262,7 @@ impl Clients {
             session.begin(session.started(prefix.key, &[], cx.core.now(), cx.core.steady_ms()));
         cx.counters.request(prefix.key, prefix.version);
         let reply = make_reply(prefix.correlation_id);
-        self.reply(cx, conn, sequence, Some(reply.into()));
+        self.respond(cx, conn, sequence, Some(reply.into()));
         Frame::Handled
     }
 
@@ -396,10 +396,10 @@ impl Clients {
     }
 
     /// Hands what the other parts have for clients to their connections.
-    pub fn send_replies(&mut self, cx: &mut Context<'_>) {
+    pub fn send_responses(&mut self, cx: &mut Context<'_>) {
         while let Some((conn, what)) = cx.outbox.to_clients.pop_front() {
             match what {
-                ToClient::Reply(sequence, reply) => self.reply(cx, conn, sequence, reply),
+                ToClient::Respond(sequence, reply) => self.respond(cx, conn, sequence, reply),
                 ToClient::Close(reason, why) => self.abort_for(cx, conn, reason, &why),
             }
         }
@@ -407,12 +407,12 @@ impl Clients {
 
     /// Stores the reply to request `sequence` of `conn`, and sends all replies that are next in
     /// request order.
-    pub(super) fn reply(
+    pub(super) fn respond(
         &mut self,
         cx: &mut Context<'_>,
         conn: ConnId,
         sequence: u64,
-        mut reply: Option<Reply<Slice>>,
+        mut reply: Option<EncodedResponse<Slice>>,
     ) {
         if reply.as_ref().is_some_and(|reply| reply.bytes.is_empty()) {
             let why = "the response exceeds the maximum frame size";
@@ -435,7 +435,7 @@ impl Clients {
             cx.counters.error(started.key, code);
         }
         self.observer.leaving.extend(session.leaving());
-        while let Some(reply) = session.next_reply() {
+        while let Some(reply) = session.next_response() {
             send(cx, conn, reply);
         }
         let has_few_in_flight = session.inflight() < INFLIGHT_PER_CONNECTION_MAX / 2;
@@ -518,7 +518,7 @@ impl Clients {
     }
 }
 
-fn send(cx: &mut Context<'_>, conn: ConnId, reply: Reply<Slice>) {
+fn send(cx: &mut Context<'_>, conn: ConnId, reply: EncodedResponse<Slice>) {
     if reply.splices.is_empty() {
         return cx.core.send_owned(conn, reply.bytes);
     }

@@ -147,7 +147,7 @@ impl Clients {
             session.principal = Rc::new(principal);
         }
         if !closes {
-            self.reply(cx, conn, sequence, Some(reply.into()));
+            self.respond(cx, conn, sequence, Some(reply.into()));
             return Frame::Handled;
         }
         session.closing = true;
@@ -171,7 +171,7 @@ impl Clients {
                 delayed.due = cx.core.now() + delayed.delay;
                 self.logins.delayed.push_back(delayed);
             } else {
-                self.reply(cx, conn, delayed.sequence, (!reply.is_empty()).then(|| reply.into()));
+                self.respond(cx, conn, delayed.sequence, (!reply.is_empty()).then(|| reply.into()));
             }
         }
     }

@@ -19,7 +19,7 @@ use ringlog_shard::ConnId;
 /// The cost that a turn may spend. It stands for 16,000 elements, or a few milliseconds.
 const TURN_COST: usize = 4 << 20;
 /// The least cost of a request whose reply can be large, which is not known in advance.
-const LARGE_REPLY_COST: usize = TURN_COST / 4;
+const LARGE_RESPONSE_COST: usize = TURN_COST / 4;
 /// A fetch of up to this many bytes, or about 2,000 partitions, is not paced.
 const FETCH_BYTES: usize = 64 << 10;
 
@@ -69,7 +69,7 @@ impl Pacing {
             return Ok(());
         }
         let cost = row.limit.check(request).inspect_err(|_| self.spent += TURN_COST)?;
-        self.spent += if row.has_large_reply { cost.max(LARGE_REPLY_COST) } else { cost };
+        self.spent += if row.has_large_response { cost.max(LARGE_RESPONSE_COST) } else { cost };
         if cost >= TURN_COST && !row.reads_records() {
             let Request { conn, sequence, peer, .. } = *request;
             self.heavy.entry(peer).or_insert(Heavy { conn, sequence, waiting: Vec::new() });

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::fetch::Grant;
 use ringlog_api::table::{Forwarding, ListenerKind};
-use ringlog_api::{MetadataCache, Reply, Request, table};
+use ringlog_api::{EncodedResponse, MetadataCache, Request, table};
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::{Operation, Principal, Resource};
 use ringlog_metadata::broker_config::CREATION_RATE;
@@ -222,7 +222,7 @@ impl Throttles {
         cx: &mut Context<'_>,
         conn: ConnId,
         sequence: u64,
-        reply: Option<&mut Reply<Slice>>,
+        reply: Option<&mut EncodedResponse<Slice>>,
     ) {
         let Some(metered) = self.connections.get_mut(&conn) else { return };
         let Some(at) = metered.pending.iter().position(|it| it.sequence == sequence) else {

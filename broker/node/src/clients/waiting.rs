@@ -35,7 +35,7 @@ pub struct Lines {
 fn is_modest(row: &Row, frame: &[u8]) -> bool {
     // These two responses are not gathered from parts, however large they are.
     let is_sent_at_once = [metadata::API.key, join_group::API.key].contains(&row.api.key);
-    frame.len() <= CALL_BYTES_SMALL && (!row.has_large_reply || is_sent_at_once)
+    frame.len() <= CALL_BYTES_SMALL && (!row.has_large_response || is_sent_at_once)
 }
 
 /// Whether other calls wait for requests of this API, so that it must not wait for them.

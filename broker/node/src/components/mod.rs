@@ -14,7 +14,7 @@ use ringlog_api::forward::AutoCreation;
 use ringlog_api::outcome::{AfterForward, Failure, Wrapped};
 use ringlog_api::right::Screened;
 use ringlog_api::table::{Handler, ListenerKind, Row};
-use ringlog_api::{Outcome, ReplyTo, Request, right, table};
+use ringlog_api::{Outcome, Request, ResponseTarget, right, table};
 use ringlog_cluster::membership::handle::{Forward, MembershipMessage};
 use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::StateResult;
@@ -91,7 +91,7 @@ const AUTO_CREATIONS_MAX: usize = 10_000;
 /// Who waits for the controller's response to a forwarded request.
 pub enum Forwarder {
     /// A client, with the function that decides what it gets.
-    Client { to: ReplyTo, after: AfterForward, _charge: Charge },
+    Client { to: ResponseTarget, after: AfterForward, _charge: Charge },
     /// Nobody, because these topics are created automatically.
     AutoCreation { names: Vec<String>, _charge: Charge },
     /// A streams group that needs its internal topics.
@@ -148,7 +148,7 @@ impl Components {
             self.long_requests.begin(cx, list, request);
             return 0;
         }
-        let to = request.reply_to();
+        let to = request.response_target();
         let mut decompressed = 0;
         let admitted =
             row.right.admit(&cx.metadata.policy().guard(request), &cx.metadata.image, request);
@@ -179,11 +179,11 @@ impl Components {
         decompressed
     }
 
-    fn carry_out(&mut self, cx: &mut Context<'_>, to: ReplyTo, outcome: Outcome) {
+    fn carry_out(&mut self, cx: &mut Context<'_>, to: ResponseTarget, outcome: Outcome) {
         match outcome {
-            Outcome::Reply(reply) => cx.reply(to, reply),
-            Outcome::ReplyAndCreate(reply, creation) => {
-                cx.reply(to, reply);
+            Outcome::Respond(reply) => cx.respond(to, reply),
+            Outcome::RespondAndCreate(reply, creation) => {
+                cx.respond(to, reply);
                 self.auto_create(cx, *creation);
             }
             Outcome::Close(why) => cx.close(to.conn, why),
@@ -241,7 +241,7 @@ impl Components {
         let row = table::find(ListenerKind::Broker, request.api.key).expect("it was found before");
         match row.limit.check(&request) {
             Ok(_) => _ = self.request(cx, row, &request, None, Grant::ALL),
-            Err(why) => self.carry_out(cx, request.reply_to(), why.into()),
+            Err(why) => self.carry_out(cx, request.response_target(), why.into()),
         }
     }
 
@@ -395,7 +395,7 @@ impl Components {
             Message::Subrequests { request, entries } => {
                 partition_calls.serve_shard(cx, coordinators, from, request, &entries);
             }
-            Message::Answers { request, answers } => {
+            Message::PartitionResponses { request, answers } => {
                 partition_calls.answered(cx, coordinators, request, answers);
             }
             Message::Coordinate { caller, topic_partition, subrequest } => {
@@ -413,7 +413,7 @@ impl Components {
                     partition_calls.settlements.answered(cx, coordinators, round, answer);
                 }
                 CoordinatorCaller::ShareState(key) => {
-                    let result = ringlog_coordinators::Answer::state_result(answer);
+                    let result = ringlog_coordinators::CoordinatorResponse::state_result(answer);
                     self.coordinator_calls.share_state.answered(cx, key, result);
                 }
                 CoordinatorCaller::ShareOffsets(key, at) => {

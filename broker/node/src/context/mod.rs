@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringlog_api::pieces::PIECE;
-use ringlog_api::{MetadataCache, Reply, ReplyTo};
+use ringlog_api::{EncodedResponse, MetadataCache, ResponseTarget};
 use ringlog_coordinators::{CoordinatorRequest, TypedRequest, txn};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::scheduler::{Class, Ticket};
@@ -28,7 +28,7 @@ use ringlog_metrics::limiter::LogLimiter;
 use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_metrics::{Counters, Refused, TopicCounters};
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::tier::bucket::{Answer, Request};
+use ringlog_partition::tier::bucket::{BucketResult, Request};
 use ringlog_partition::tier::read_cache::{Cache, Limits};
 use ringlog_partition::topics::{PartitionLocation, Topics};
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
@@ -166,7 +166,7 @@ impl<'a> Context<'a> {
     }
 
     /// Answers a client's request.
-    pub fn reply(&mut self, to: ReplyTo, reply: Reply<Slice>) {
+    pub fn respond(&mut self, to: ResponseTarget, reply: EncodedResponse<Slice>) {
         if to.sequence == PIECE {
             return self.emit(Event::PieceAnswered(to.conn, Box::new(reply)));
         }
@@ -175,12 +175,12 @@ impl<'a> Context<'a> {
             let pinnable = self.pinnable_bytes();
             self.readers.add(to.conn, records, pinnable);
         }
-        self.outbox.to_clients.push_back((to.conn, ToClient::Reply(to.sequence, Some(reply))));
+        self.outbox.to_clients.push_back((to.conn, ToClient::Respond(to.sequence, Some(reply))));
     }
 
     /// Answers a client's request with the response that it builds from `answers`.
-    pub fn respond<A>(&mut self, client: Responder<A>, answers: A) {
-        self.reply(client.to, (client.respond)(self.metadata, answers));
+    pub fn build_and_respond<A>(&mut self, client: Responder<A>, answers: A) {
+        self.respond(client.to, (client.respond)(self.metadata, answers));
     }
 
     /// Closes the connection of a client that broke the protocol or a limit, and logs why.
@@ -252,13 +252,13 @@ impl<'a> Context<'a> {
     pub fn ask_bucket(
         &mut self,
         request: Request,
-        then: impl FnOnce(Answer) -> Completion + Send + 'static,
+        then: impl FnOnce(BucketResult) -> Completion + Send + 'static,
     ) {
         let store = self.shared.config.tier.store.as_ref().expect("the broker has a bucket");
         let post = self.core.return_address();
         let traffic = Arc::clone(&self.shared.tier.traffic);
         let asked = Asked::of(&request);
-        let done = move |answer: Answer| {
+        let done = move |answer: BucketResult| {
             traffic.count(asked, &answer);
             post(ShardMessage::Completed(Box::new(then(answer))))
         };

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use ringlog_api::outcome::Respond;
-use ringlog_api::{Reply, ReplyTo};
+use ringlog_api::{EncodedResponse, ResponseTarget};
 use ringlog_metrics::Refused;
 use ringlog_metrics::status::Findings;
 use ringlog_partition::gather::ByShard;
@@ -21,14 +21,14 @@ pub const OUTPUT_PER_CONNECTION_MAX: usize = 4 << 20;
 
 /// A client's request that waits for an `A`, and the function that turns it into the reply.
 pub struct Responder<A> {
-    pub to: ReplyTo,
+    pub to: ResponseTarget,
     pub respond: Respond<A>,
 }
 
 /// Something for a client's connection.
 pub enum ToClient {
     /// The reply to the request of that sequence; `None` for Produce with acks = 0.
-    Reply(u64, Option<Reply<Slice>>),
+    Respond(u64, Option<EncodedResponse<Slice>>),
     /// Close it, count the reason, and log the text.
     Close(Refused, String),
 }

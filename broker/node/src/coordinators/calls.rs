@@ -12,9 +12,9 @@
 
 use std::collections::VecDeque;
 
-use ringlog_api::ReplyTo;
-use ringlog_api::outcome::{CoordinatorAnswers, CoordinatorCall, Weight};
-use ringlog_coordinators::{ANSWER_BYTES_MAX, Answer, CoordinatorRequest};
+use ringlog_api::ResponseTarget;
+use ringlog_api::outcome::{CoordinatorCall, CoordinatorResponses, Weight};
+use ringlog_coordinators::{ANSWER_BYTES_MAX, CoordinatorRequest, CoordinatorResponse};
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_partition::slab::{CoordinatorCallKey, Slab};
@@ -49,7 +49,7 @@ type RoutedRequest = (Result<TopicPartition, ErrorCode>, CoordinatorRequest);
 /// The entries of one client request and the responses gathered so far.
 struct Gathering {
     subrequests: VecDeque<RoutedRequest>,
-    answers: Vec<Result<Answer, ErrorCode>>,
+    answers: Vec<Result<CoordinatorResponse, ErrorCode>>,
     /// The number of entries that were sent and are not answered yet.
     outstanding: usize,
     at_once: usize,
@@ -76,12 +76,12 @@ impl Gathering {
         Some((entry, subrequest))
     }
 
-    fn take(&mut self, entry: usize, answer: Result<Answer, ErrorCode>) {
+    fn take(&mut self, entry: usize, answer: Result<CoordinatorResponse, ErrorCode>) {
         self.outstanding -= 1;
         if self.room == 0 {
             return;
         }
-        self.room = self.room.saturating_sub(answer.as_ref().map_or(0, Answer::bytes));
+        self.room = self.room.saturating_sub(answer.as_ref().map_or(0, CoordinatorResponse::bytes));
         self.answers[entry] = answer;
         if self.room == 0 && !self.is_done() {
             self.is_cut = true;
@@ -109,7 +109,7 @@ struct Call {
     is_listing: bool,
     /// The memory of the request and of the answers so far.
     charge: Charge,
-    client: Responder<CoordinatorAnswers>,
+    client: Responder<CoordinatorResponses>,
 }
 
 /// The requests of one shard that wait for coordinators.
@@ -131,7 +131,7 @@ pub struct CoordinatorCalls {
 
 impl CoordinatorCalls {
     /// Starts sending a client's request to its coordinators.
-    pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: CoordinatorCall) {
+    pub fn begin(&mut self, cx: &mut Context<'_>, to: ResponseTarget, call: CoordinatorCall) {
         let all = usize::MAX;
         let slow = SLOW_ENTRIES_PER_TURN;
         let (at_once, per_turn, room, bytes) = match call.weight {
@@ -149,7 +149,7 @@ impl CoordinatorCalls {
                 &"a list of groups or transactions",
             );
             let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.subrequests.len()];
-            return cx.respond(Responder { to, respond: call.respond }, refused);
+            return cx.build_and_respond(Responder { to, respond: call.respond }, refused);
         }
         let gathering = Gathering::new(call.subrequests.into(), at_once, room);
         let key = self.calls.insert(Call {
@@ -172,7 +172,7 @@ impl CoordinatorCalls {
         cx: &mut Context<'_>,
         key: CoordinatorCallKey,
         entry: usize,
-        answer: Result<Answer, ErrorCode>,
+        answer: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let Some(call) = self.calls.get_mut(key) else { return };
         let was_large = call.gathering.is_large();
@@ -228,7 +228,7 @@ impl CoordinatorCalls {
                 let whom = "a request that describes too many groups or transactions at once";
                 cx.refused(ExhaustedResource::ResponseMemory, Fault::Client, &whom);
             }
-            cx.respond(call.client, call.gathering.answers);
+            cx.build_and_respond(call.client, call.gathering.answers);
         }
     }
 }
@@ -250,12 +250,12 @@ mod tests {
         Gathering::new(subrequests, 4, room)
     }
 
-    fn of_bytes(bytes: usize) -> Result<Answer, ErrorCode> {
+    fn of_bytes(bytes: usize) -> Result<CoordinatorResponse, ErrorCode> {
         let metadata = Some("m".repeat(bytes));
         let partition = OffsetFetchResponsePartitions { metadata, ..Default::default() };
         let topic = OffsetFetchResponseTopics { partitions: vec![partition], ..Default::default() };
         let group = OffsetFetchResponseGroup { topics: vec![topic], ..Default::default() };
-        Ok(Answer::Group(Response::Fetch(group)))
+        Ok(CoordinatorResponse::Group(Response::Fetch(group)))
     }
 
     #[test]
@@ -300,7 +300,9 @@ mod tests {
             gathering.take(entry, Err(ErrorCode::NotCoordinator));
         }
         assert!(gathering.is_done());
-        let told = |a: &Result<Answer, ErrorCode>| matches!(a, Err(ErrorCode::NotCoordinator));
+        let told = |a: &Result<CoordinatorResponse, ErrorCode>| {
+            matches!(a, Err(ErrorCode::NotCoordinator))
+        };
         assert!(gathering.answers.iter().all(told));
     }
 }

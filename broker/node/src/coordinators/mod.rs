@@ -26,12 +26,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_api::partitions::{Answers, PartitionOperation, WriteMarker};
+use ringlog_api::partitions::{PartitionOperation, PartitionResponses, WriteMarker};
 use ringlog_config::random_uuid;
 use ringlog_coordinators::memory::Memory;
 use ringlog_coordinators::{
-    Answer, Clock, Command, CoordinatorRequest, Decision, Event, ImageView, Machine, Markers,
-    StepContext, Ticket, group, txn,
+    Clock, Command, CoordinatorRequest, CoordinatorResponse, Decision, Event, ImageView, Machine,
+    Markers, StepContext, Ticket, group, txn,
 };
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::Kind;
@@ -525,7 +525,7 @@ impl Coordinators {
     fn run_command(&mut self, cx: &mut Context<'_>, log_key: LogKey, command: Command) {
         match command {
             Command::CreateTopics(it) => cx.emit(event::Event::CreateTopics(log_key, Box::new(it))),
-            Command::Reply { to, answer } => self.answer_caller(cx, to, Ok(answer)),
+            Command::Respond { to, answer } => self.answer_caller(cx, to, Ok(answer)),
             Command::WriteMarkers(markers) => {
                 let Some(incarnation) = self.incarnation_of(log_key) else { return };
                 cx.emit(event::Event::WriteMarkers(incarnation, markers));
@@ -539,7 +539,7 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         to: Ticket,
-        answer: Result<Answer, ErrorCode>,
+        answer: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let pending = self.callers.remove(CallerKey::from_u64(to.0));
         let Some(PendingCaller { shard, caller, .. }) = pending else {
@@ -566,7 +566,7 @@ impl Coordinators {
         cx: &mut Context<'_>,
         incarnation: Incarnation,
         markers: Markers,
-        answers: Answers,
+        answers: PartitionResponses,
     ) {
         let log_key = incarnation.log_key;
         let Markers { producer_id, producer_epoch, coordinator_epoch, .. } = markers;

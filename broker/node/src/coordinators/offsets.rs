@@ -4,7 +4,7 @@
 //!
 //! Invariant: the offsets are appended in the same turn in which the confirmation is rechecked.
 
-use ringlog_coordinators::{Answer, Event, Ticket, TypedRequest, group, txn};
+use ringlog_coordinators::{CoordinatorResponse, Event, Ticket, TypedRequest, group, txn};
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_partition::replica::Guard;
@@ -78,7 +78,7 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         key: OffsetCommitKey,
-        answer: Result<Answer, ErrorCode>,
+        answer: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let Some(waiting) = self.verifying.remove(key) else { return };
         let Verification { log_key, ticket, commit, producer: (producer_id, epoch), guard } =
@@ -126,7 +126,7 @@ impl Coordinators {
 }
 
 /// Translates the transaction coordinator's response into error codes that group clients know.
-fn verified(answer: Result<Answer, ErrorCode>, version: i16) -> Result<(), ErrorCode> {
+fn verified(answer: Result<CoordinatorResponse, ErrorCode>, version: i16) -> Result<(), ErrorCode> {
     let code = match answer.map(txn::Verify::response) {
         Ok(partitions) => partitions.first().map_or(ErrorCode::None, |(_, _, code)| *code),
         Err(code) => code,
@@ -161,7 +161,11 @@ mod tests {
         ];
         for (said, version, told) in cases {
             let answer = txn::Response::Verify(vec![(String::new(), 0, said)]);
-            assert_eq!(verified(Ok(Answer::Transaction(answer)), version), Err(told), "{said}");
+            assert_eq!(
+                verified(Ok(CoordinatorResponse::Transaction(answer)), version),
+                Err(told),
+                "{said}"
+            );
             assert_eq!(verified(Err(said), version), Err(told), "{said}");
         }
     }

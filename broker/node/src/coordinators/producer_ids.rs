@@ -49,7 +49,7 @@ impl ProducerIdPool {
     /// Answers a client with an id, at once or when the next block has come.
     pub fn serve(&mut self, cx: &mut Context<'_>, client: Waiting) {
         match self.take() {
-            Some(id) => cx.respond(client, Ok(id)),
+            Some(id) => cx.build_and_respond(client, Ok(id)),
             None => self.waiting.push((cx.core.steady_ms(), client)),
         }
         self.refill(cx);
@@ -59,7 +59,7 @@ impl ProducerIdPool {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let before_ms = cx.core.steady_ms() - WAIT_MS_MAX;
         for (_, client) in self.waiting.extract_if(.., |(since_ms, _)| *since_ms <= before_ms) {
-            cx.respond(client, Err(ErrorCode::CoordinatorLoadInProgress));
+            cx.build_and_respond(client, Err(ErrorCode::CoordinatorLoadInProgress));
         }
     }
 

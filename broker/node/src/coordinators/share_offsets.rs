@@ -13,10 +13,10 @@ use std::sync::Arc;
 use ringlog_api::describe_share_group_offsets::{
     ShareOffset, ShareOffsets, ShareOffsetsCall, Wanted,
 };
-use ringlog_api::{PARTITIONS_MAX, ReplyTo};
+use ringlog_api::{PARTITIONS_MAX, ResponseTarget};
 use ringlog_coordinators::group::share;
 use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest, StateResult};
-use ringlog_coordinators::{Answer, TypedRequest};
+use ringlog_coordinators::{CoordinatorResponse, TypedRequest};
 use ringlog_metadata::TopicPartition;
 use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_partition::slab::{ShareOffsetsKey, Slab};
@@ -72,14 +72,14 @@ pub struct ShareOffsetCalls {
 
 /// A request that waits for its turn.
 struct Queued {
-    to: ReplyTo,
+    to: ResponseTarget,
     call: ShareOffsetsCall,
     charge: Charge,
 }
 
 impl ShareOffsetCalls {
     /// Takes a client's request, which starts when it is its turn.
-    pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: ShareOffsetsCall) {
+    pub fn begin(&mut self, cx: &mut Context<'_>, to: ResponseTarget, call: ShareOffsetsCall) {
         if self.queued.len() >= QUEUED_MAX {
             cx.refused(
                 ExhaustedResource::CallMemory,
@@ -87,7 +87,7 @@ impl ShareOffsetCalls {
                 &"a request for share groups' offsets",
             );
             let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.groups.len()];
-            return cx.respond(Responder { to, respond: call.respond }, refused);
+            return cx.build_and_respond(Responder { to, respond: call.respond }, refused);
         }
         let named = call.groups.iter().map(|(id, wanted)| match wanted {
             Ok(Wanted::These(partitions)) => id.len() + size_of_val(&**partitions),
@@ -141,7 +141,7 @@ impl ShareOffsetCalls {
         cx: &mut Context<'_>,
         key: ShareOffsetsKey,
         at: usize,
-        answer: Result<Answer, ErrorCode>,
+        answer: Result<CoordinatorResponse, ErrorCode>,
     ) {
         self.read_states(cx, key, at, answer.map(share::Initialized::response));
     }
@@ -238,7 +238,7 @@ impl ShareOffsetCalls {
                     offsets[entry].lag = end.map(|end| end.saturating_sub(done));
                 }
             }
-            cx.respond(client, offsets);
+            cx.build_and_respond(client, offsets);
         }
     }
 }

@@ -14,7 +14,7 @@
 //! with transactions are the exception: they need a
 //! [replicated write](group::Event::ConfirmLeadership), so a stalled log has none.
 
-use ringlog_coordinators::{Answer, Event, QueryKind, Ticket, group};
+use ringlog_coordinators::{CoordinatorResponse, Event, QueryKind, Ticket, group};
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_partition::slab::{CallerKey, LogKey};
 use ringlog_shard::panics::contain;
@@ -133,7 +133,7 @@ impl Coordinators {
         cx: &Context<'_>,
         log_key: LogKey,
         event: Event,
-    ) -> Result<Answer, ErrorCode> {
+    ) -> Result<CoordinatorResponse, ErrorCode> {
         let is_stalled = self.is_stalled(cx, log_key);
         let topics = self.topics(cx);
         let partition = &cx.logs.get(log_key).ok_or(ErrorCode::NotCoordinator)?.partition;

@@ -6,7 +6,7 @@ use ringlog_partition::replica::pusher::LinkId;
 use ringlog_partition::slab::{FetchKey, LogKey, OffsetLookupKey};
 use ringlog_shard::buf::Slice;
 use ringlog_shard::fs::File;
-use ringlog_storage::{DiskPlan, FileId, ReadPlan, TimeAnswer};
+use ringlog_storage::{DiskPlan, FileId, ReadPlan, TimestampAndOffset};
 use ringlog_wire::batch::BatchError;
 use ringlog_wire::link::StreamId;
 
@@ -142,7 +142,7 @@ pub enum BlockingRead {
     Large(DiskPlan, io::Result<Vec<u8>>, Charge),
     /// The result of a timestamp search in a compressed batch: a match, or the offset at which to
     /// continue.
-    Searched(Result<Result<TimeAnswer, i64>, BatchError>),
+    Searched(Result<Result<TimestampAndOffset, i64>, BatchError>),
 }
 
 /// Limits a first read to the size of one read buffer; the whole batches in that range are a valid

@@ -28,7 +28,7 @@ use ringlog_wire::ErrorCode;
 
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
-use crate::message::{AfterCheckpoint, Answered, Completion, Message};
+use crate::message::{AfterCheckpoint, Completion, Message, RoutedPartitionResponse};
 
 /// A broker in a cluster stops if failing checkpoint writes keep it from applying metadata for this
 /// many milliseconds. The value is Kafka's `log.dir.failure.timeout.ms`.
@@ -252,14 +252,17 @@ impl Files {
     fn answer(&mut self, cx: &mut Context<'_>, is_saved: bool) {
         self.writing = false;
         for (shard, waiter) in self.in_write.drain(..) {
-            let refusal = |entry| Answered { entry, result: Err(ErrorCode::KafkaStorageError) };
+            let refusal = |entry| RoutedPartitionResponse {
+                entry,
+                result: Err(ErrorCode::KafkaStorageError),
+            };
             let message = match waiter {
                 AfterCheckpoint::Deletions { request, entries, starts } => {
                     if is_saved {
                         cx.post(shard, Message::LogStartsSaved(starts));
                     }
                     let refused = entries.into_iter().filter(|_| !is_saved);
-                    Message::Answers { request, answers: refused.map(refusal).collect() }
+                    Message::PartitionResponses { request, answers: refused.map(refusal).collect() }
                 }
                 AfterCheckpoint::Truncation(dir, topic_partition) => {
                     Message::CheckpointsSaved(dir, topic_partition, is_saved)

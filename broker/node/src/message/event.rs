@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_api::Reply;
+use ringlog_api::EncodedResponse;
 use ringlog_api::fetch::Fetched;
 use ringlog_api::outcome::Wrapped;
 use ringlog_api::partitions::{Found, OffsetFound};
@@ -110,7 +110,7 @@ pub enum Event {
     /// A partition has waiters or watchers to notify, outside of a commit.
     Advanced(LogKey, Advanced),
     /// The reply to a piece of this connection's long request.
-    PieceAnswered(ConnId, Box<Reply<Slice>>),
+    PieceAnswered(ConnId, Box<EncodedResponse<Slice>>),
     /// This node leads the partition with this key, in a new epoch or with a newly opened log.
     Elected(LogKey),
     /// A leadership has ended: its epoch is over, or the log has failed or is being deleted.

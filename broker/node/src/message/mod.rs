@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use ringlog_api::fetch::{Fetched, PartitionFetch, Requester};
 use ringlog_api::outcome::Wrapped;
-use ringlog_api::partitions::{Answer, OffsetFound, OffsetLookup, PartitionRequest};
+use ringlog_api::partitions::{OffsetFound, OffsetLookup, PartitionRequest, PartitionResponse};
 use ringlog_cluster::membership::handle::Notice;
 use ringlog_config::InvalidValue;
 use ringlog_coordinators::group::OffsetsCursor;
@@ -182,11 +182,11 @@ pub struct RequestEntry {
 
 /// One partition's response, on its way back to the requesting shard.
 #[derive(Clone, Debug)]
-pub struct Answered {
+pub struct RoutedPartitionResponse {
     /// The position of the entry that this response belongs to.
     pub entry: u32,
     /// The result, or a Kafka error code.
-    pub result: Result<Answer, ErrorCode>,
+    pub result: Result<PartitionResponse, ErrorCode>,
 }
 
 /// What waits for the checkpoint files to be written.
@@ -222,7 +222,9 @@ pub enum CoordinatorCaller {
 impl Message {
     /// The answer to questions about open transactions. A missing finding counts as no answer.
     pub fn findings(caller: CoordinatorCaller, findings: Vec<txn::settle::Finding>) -> Message {
-        let answer = ringlog_coordinators::Answer::Transaction(txn::Response::Findings(findings));
+        let answer = ringlog_coordinators::CoordinatorResponse::Transaction(
+            txn::Response::Findings(findings),
+        );
         Message::Coordinated { caller, answer: Ok(answer) }
     }
 }
@@ -279,7 +281,7 @@ pub enum Message {
     /// Requests to partitions that the receiving shard owns.
     Subrequests { request: PartitionCallKey, entries: Vec<RequestEntry> },
     /// The answers to [`Message::Subrequests`], in any order.
-    Answers { request: PartitionCallKey, answers: Vec<Answered> },
+    PartitionResponses { request: PartitionCallKey, answers: Vec<RoutedPartitionResponse> },
     /// A request to the coordinator of `topic_partition`, which answers with
     /// [`Message::Coordinated`].
     Coordinate {
@@ -290,7 +292,7 @@ pub enum Message {
     /// The coordinator's answer.
     Coordinated {
         caller: CoordinatorCaller,
-        answer: Result<ringlog_coordinators::Answer, ErrorCode>,
+        answer: Result<ringlog_coordinators::CoordinatorResponse, ErrorCode>,
     },
     /// Recovery points have moved.
     RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
@@ -405,7 +407,7 @@ pub enum MoveJob {
 /// The result of a job in a round of a backup.
 pub enum BackupJob {
     /// The bucket has answered a request.
-    Answered(bucket::Answer),
+    Answered(bucket::BucketResult),
     /// A page of offsets was added to the body, and more follow after the cursor.
     Paged { draft: Box<Draft>, body: Vec<u8>, after: OffsetsCursor },
     /// The offsets have passed the limit of a backup.
@@ -439,9 +441,9 @@ pub enum RepairJob {
 /// The bucket's answer to a request that belongs to no partition.
 pub enum BucketJob {
     /// The request was about the bucket's owner.
-    Owner(bucket::Answer),
+    Owner(bucket::BucketResult),
     /// The request was the janitor's.
-    Janitor(bucket::Answer),
+    Janitor(bucket::BucketResult),
 }
 
 /// The result of a download from the bucket.
@@ -450,7 +452,7 @@ pub type Downloaded = Result<Content<Slice>, Fault>;
 /// The result of a job of a tiered replica.
 pub enum TierJob {
     /// The bucket has answered a request, which has carried `part_bytes` of records.
-    Answered { ticket: replica::Ticket, part_bytes: usize, answer: bucket::Answer },
+    Answered { ticket: replica::Ticket, part_bytes: usize, answer: bucket::BucketResult },
     /// A step of an upload has read from the disk.
     Read { ticket: replica::Ticket, upload: Box<Upload>, piece: Result<Piece, UploadError> },
 }

@@ -10,7 +10,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use ringlog_api::share_state::{Delete, Entry, Initialize, Read, StateApi, Summary, Write};
-use ringlog_coordinators::Answer;
+use ringlog_coordinators::CoordinatorResponse;
 use ringlog_coordinators::share::state::{StateRequest, StateResult};
 use ringlog_net::link::{Destination, Link, Response};
 use ringlog_partition::slab::StateCallKey;
@@ -53,7 +53,7 @@ pub struct StateSender {
 
 fn answer(cx: &mut Context<'_>, call: StateCallKey, result: Result<StateResult, ErrorCode>) {
     let caller = CoordinatorCaller::ShareState(call);
-    let answer = result.map(Answer::Share);
+    let answer = result.map(CoordinatorResponse::Share);
     cx.post(cx.metadata.shard, Message::Coordinated { caller, answer });
 }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use ringlog_api::partitions::Answer;
+use ringlog_api::partitions::PartitionResponse;
 use ringlog_coordinators::txn;
 use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_net::link::Link;
@@ -26,7 +26,7 @@ use ringlog_wire::{ErrorCode, message};
 
 use crate::context::Context;
 use crate::message::event::{RemoteMarker, Verification};
-use crate::message::{Answered, Message};
+use crate::message::{Message, RoutedPartitionResponse};
 
 /// How long a response may take. A partition that cannot replicate delays the calls behind it by
 /// this much on each attempt, so the timeout is only 1/3 of Kafka's `request.timeout.ms`.
@@ -181,7 +181,9 @@ impl Call for RemoteMarker {
         };
         let answers = (0..).zip(&self.markers.partitions).map(|(entry, partition)| {
             let result = match outcome(partition) {
-                Some((ErrorCode::None, fingerprint)) => Ok(Answer::WriteMarker(fingerprint)),
+                Some((ErrorCode::None, fingerprint)) => {
+                    Ok(PartitionResponse::WriteMarker(fingerprint))
+                }
                 // The leader's metadata may lag, so only this broker's metadata decides that a
                 // topic is gone.
                 Some((ErrorCode::UnknownTopicOrPartition, _)) | None => {
@@ -189,11 +191,11 @@ impl Call for RemoteMarker {
                 }
                 Some((code, _)) => Err(code),
             };
-            Answered { entry, result }
+            RoutedPartitionResponse { entry, result }
         });
         cx.post(
             cx.metadata.shard,
-            Message::Answers { request: self.call_key, answers: answers.collect() },
+            Message::PartitionResponses { request: self.call_key, answers: answers.collect() },
         );
     }
 }
@@ -248,8 +250,9 @@ impl Call for Verification {
             let code = code(&name, index).unwrap_or(ErrorCode::CoordinatorNotAvailable);
             (name, index, code)
         });
-        let answer =
-            Ok(ringlog_coordinators::Answer::Transaction(txn::Response::Verify(codes.collect())));
+        let answer = Ok(ringlog_coordinators::CoordinatorResponse::Transaction(
+            txn::Response::Verify(codes.collect()),
+        ));
         cx.post(cx.metadata.shard, Message::Coordinated { caller: self.caller, answer });
     }
 }

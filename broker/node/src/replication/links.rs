@@ -90,7 +90,7 @@ impl Links {
             return cx.close(conn, "the peer link sends reports too fast".into());
         }
         link.heard_ms = cx.core.steady_ms();
-        cx.outbox.to_clients.push_back((conn, ToClient::Reply(request.sequence, None)));
+        cx.outbox.to_clients.push_back((conn, ToClient::Respond(request.sequence, None)));
         let mut by_owner = BTreeMap::<ShardId, Vec<Entry>>::new();
         for entry in entries {
             let topic_partition: TopicPartition = entry.stream.into();

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use ringlog_api::fetch::{
     FetchPrincipal, Fetched, Grant, Groups, PartitionFetch, Requester, Tiered,
 };
-use ringlog_api::{ReplyTo, Request, fetch};
+use ringlog_api::{Request, ResponseTarget, fetch};
 use ringlog_ids::ShardId;
 use ringlog_metadata::Isolation;
 use ringlog_metrics::snapshot::FetchMetrics;
@@ -72,7 +72,7 @@ const NEW_LEADER_PERIOD: Duration = Duration::from_secs(2);
 /// The requester of a fetch.
 #[derive(Clone, Copy, Debug)]
 enum Origin {
-    Client(ReplyTo),
+    Client(ResponseTarget),
     /// Part of a fetch on another shard. That shard is notified once when there is more data.
     Shard {
         shard: ShardId,
@@ -174,7 +174,7 @@ impl PendingFetch {
 /// A client's fetch. If the client is a follower, it waits for at most `follower_wait_max`.
 fn plan(
     cx: &Context<'_>,
-    to: ReplyTo,
+    to: ResponseTarget,
     view: &RequestView<'_>,
     session_mode: FetchSessionMode,
     principal: Option<Box<FetchPrincipal>>,
@@ -211,10 +211,10 @@ fn plan(
 }
 
 /// Answers a fetch without any topics.
-fn reply_empty(cx: &mut Context<'_>, to: ReplyTo, error: ErrorCode, session: i32) {
+fn respond_empty(cx: &mut Context<'_>, to: ResponseTarget, error: ErrorCode, session: i32) {
     let isolation = Isolation::Uncommitted;
     let reply = fetch::reply(to, error, session, isolation, &[], Vec::new(), cx.metadata);
-    cx.reply(to, reply);
+    cx.respond(to, reply);
 }
 
 /// The most bytes that a planned disk read can return, given the limit `bytes_max`.
@@ -284,7 +284,7 @@ impl Fetches {
         view: &RequestView<'_>,
         grant: Grant,
     ) {
-        let to = request.reply_to();
+        let to = request.response_target();
         let principal = FetchPrincipal::of(cx.metadata, request, view).map(Box::new);
         self.of_followers += u64::from(view.replica_id() >= 0);
         let client = Client { to, principal, grant };
@@ -301,13 +301,13 @@ impl Fetches {
         let session_mode =
             match self.session_mode_of(cx, view, principal.as_ref().map(|it| &it.subject)) {
                 Ok(session_mode) => session_mode,
-                Err(code) => return reply_empty(cx, to, code, 0),
+                Err(code) => return respond_empty(cx, to, code, 0),
             };
         let Grant::Bytes(bytes_granted) = grant else {
             // The session has taken the request's changes, and reports its partitions next time.
             let session =
                 if let FetchSessionMode::Session(_) = session_mode { view.session_id() } else { 0 };
-            return reply_empty(cx, to, ErrorCode::None, session);
+            return respond_empty(cx, to, ErrorCode::None, session);
         };
         let is_new_leader = self.is_new_leader_until > Some(cx.core.now());
         let follower_wait_max = if is_new_leader { NEW_LEADER_WAIT_MAX } else { FETCH_WAIT_MAX };
@@ -813,7 +813,7 @@ impl Fetches {
     }
 
     /// Answers a client's fetch, unless its records have to wait for room.
-    fn answer_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey, to: ReplyTo) {
+    fn answer_fetch(&mut self, cx: &mut Context<'_>, key: FetchKey, to: ResponseTarget) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         let now = cx.core.now();
         if let Err(bytes) = pending.fit(cx, to.conn)
@@ -851,7 +851,7 @@ impl Fetches {
         let error = if gone { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None };
         let reply =
             fetch::reply(to, error, session, pending.isolation, &topics, results, cx.metadata);
-        cx.reply(to, reply);
+        cx.respond(to, reply);
     }
 
     /// Another shard's fetch wants these partitions of this shard.

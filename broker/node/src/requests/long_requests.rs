@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use ringlog_api::pieces::{Cutter, Joiner, List, PIECE};
-use ringlog_api::{Reply, ReplyTo, Request};
+use ringlog_api::{EncodedResponse, Request, ResponseTarget};
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::refusals::{ExhaustedResource, Fault};
 use ringlog_shard::ConnId;
@@ -39,7 +39,7 @@ pub fn has_room(cx: &Context<'_>) -> bool {
 
 /// Who has sent a long request.
 struct Sender {
-    to: ReplyTo,
+    to: ResponseTarget,
     principal: Principal,
     peer: IpAddr,
     client_id: Option<String>,
@@ -108,7 +108,7 @@ impl LongRequests {
         let cutter = Cutter::new(list, request);
         self.all.push(Long {
             sender: Rc::new(Sender {
-                to: request.reply_to(),
+                to: request.response_target(),
                 principal: request.principal.clone(),
                 peer: request.peer,
                 client_id: request.client_id.map(String::from),
@@ -168,7 +168,7 @@ impl LongRequests {
     }
 
     /// Takes the reply to the running piece of `conn`.
-    pub fn answered(&mut self, cx: &mut Context<'_>, conn: ConnId, reply: Reply<Slice>) {
+    pub fn answered(&mut self, cx: &mut Context<'_>, conn: ConnId, reply: EncodedResponse<Slice>) {
         let Some(long) = self.all.iter_mut().find(|it| it.sender.to.conn == conn) else { return };
         let Sender { to, principal, peer, .. } = &*long.sender;
         if long.response.bytes() + reply.bytes.len() > response_bytes_max(cx) {
@@ -187,7 +187,7 @@ impl LongRequests {
             if whole.bytes.len() > SMALL_BYTES_MAX {
                 self.reading_until = Some(cx.core.now() + READING_WAIT);
             }
-            cx.reply(*to, whole);
+            cx.respond(*to, whole);
         } else {
             long.has_piece_running = false;
             return long.weigh();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use ringlog_api::ReplyTo;
+use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::Respond;
 use ringlog_api::partitions::{Found, OffsetFound, OffsetLookup};
 use ringlog_ids::ShardId;
@@ -30,7 +30,7 @@ use crate::tier::reads::{Blocked, TimestampSearchStep};
 
 /// The requester of a lookup. The reference is alive for as long as the client is connected.
 enum Origin {
-    Client(ReplyTo, Respond<Vec<OffsetFound>>, Arc<()>),
+    Client(ResponseTarget, Respond<Vec<OffsetFound>>, Arc<()>),
     Shard(ShardId, OffsetLookupKey, Weak<()>),
     /// The share partition with this key, on this shard.
     Share(SharePartitionKey),
@@ -75,7 +75,7 @@ impl OffsetLookups {
     pub fn begin(
         &mut self,
         cx: &mut Context<'_>,
-        to: ReplyTo,
+        to: ResponseTarget,
         lookups: Vec<(OffsetLookup, Result<PartitionLocation, ErrorCode>)>,
         respond: Respond<Vec<OffsetFound>>,
     ) {
@@ -340,7 +340,9 @@ impl OffsetLookups {
                 cx.post(shard, Message::OffsetsFound { request, results });
             }
             Origin::Share(share) => cx.emit(ShareEvent::StartFound(share, results[0])),
-            Origin::Client(to, respond, _) => cx.respond(Responder { to, respond }, results),
+            Origin::Client(to, respond, _) => {
+                cx.build_and_respond(Responder { to, respond }, results)
+            }
             Origin::Lag(request) => {
                 let end = |it: OffsetFound| {
                     if it.error.is_none() { Ok(it.offset) } else { Err(it.error) }

@@ -8,10 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ringlog_api::ReplyTo;
+use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::PartitionCall;
 use ringlog_api::partitions::{
-    Answer, Answers, FindEpochEnd, MarkerSource, PartitionRequest, PartitionRequests, WriteMarker,
+    FindEpochEnd, MarkerSource, PartitionRequest, PartitionRequests, PartitionResponse,
+    PartitionResponses, WriteMarker,
 };
 use ringlog_coordinators::Markers;
 use ringlog_coordinators::txn::settle::Fingerprint;
@@ -34,7 +35,7 @@ use crate::coordinators::Coordinators;
 use crate::files::read::Incarnation;
 use crate::memory::pool::LogMemory;
 use crate::message::event::{Event, RemoteMarker};
-use crate::message::{AfterCheckpoint, Answered, Message, RequestEntry};
+use crate::message::{AfterCheckpoint, Message, RequestEntry, RoutedPartitionResponse};
 use crate::requests::PARTS_WAIT_MAX;
 use crate::requests::settlements::{MarkerCaller, Settlements, append_marker, leader_log};
 
@@ -46,7 +47,7 @@ const MARKERS_PER_TURN: usize = 2048;
 
 /// The recipient of the answers.
 enum Origin {
-    Client(Responder<Answers>),
+    Client(Responder<PartitionResponses>),
     /// A request from another shard: that shard, its key there, and each entry's position there.
     Shard(ShardId, PartitionCallKey, Vec<u32>),
     /// The transaction coordinator of incarnation, whose markers these are.
@@ -55,14 +56,14 @@ enum Origin {
 
 /// A request whose results are being gathered.
 struct Pending {
-    answers: Answers,
+    answers: PartitionResponses,
     origin: Origin,
     /// The transactions that the request's markers end on this shard, by entry.
     fingerprints: BTreeMap<u32, Fingerprint>,
 }
 
 impl Pending {
-    fn new(answers: Answers, origin: Origin) -> Pending {
+    fn new(answers: PartitionResponses, origin: Origin) -> Pending {
         Pending { answers, origin, fingerprints: BTreeMap::new() }
     }
 }
@@ -124,7 +125,7 @@ impl PartitionCalls {
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        to: ReplyTo,
+        to: ResponseTarget,
         call: PartitionCall,
     ) {
         let has_markers = call.subrequests.iter().any(is_marker);
@@ -223,10 +224,10 @@ impl PartitionCalls {
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
         key: PartitionCallKey,
-        answers: impl IntoIterator<Item = Answered>,
+        answers: impl IntoIterator<Item = RoutedPartitionResponse>,
     ) {
         let Some(pending) = self.pending.get_mut(key) else { return };
-        for Answered { entry, result } in answers {
+        for RoutedPartitionResponse { entry, result } in answers {
             pending.answers[entry as usize] = result;
         }
         if self.pending.part_done(key) {
@@ -242,11 +243,13 @@ impl PartitionCalls {
     ) {
         let Some(Pending { answers, origin, .. }) = self.pending.remove(key) else { return };
         match origin {
-            Origin::Client(client) => cx.respond(client, answers),
+            Origin::Client(client) => cx.build_and_respond(client, answers),
             Origin::Shard(shard, request, entries) => {
                 let answers = entries.into_iter().zip(answers);
-                let answers = answers.map(|(entry, result)| Answered { entry, result }).collect();
-                cx.post(shard, Message::Answers { request, answers });
+                let answers = answers
+                    .map(|(entry, result)| RoutedPartitionResponse { entry, result })
+                    .collect();
+                cx.post(shard, Message::PartitionResponses { request, answers });
             }
             Origin::Coordinator(which, markers) => {
                 coordinators.markers_written(cx, which, markers, answers);
@@ -295,18 +298,20 @@ impl PartitionCalls {
                         .dirs
                         .assignments()
                         .get(topic_partition)
-                        .map(|it| Answer::MeasureSize(it.closed));
+                        .map(|it| PartitionResponse::MeasureSize(it.closed));
                     Some(size.ok_or(ErrorCode::NotLeaderOrFollower))
                 }
-                Ok((_, location, PartitionRequest::MeasureSize(_))) => {
-                    Some(replica(cx, location).map(|(_, it)| Answer::MeasureSize(it.extent())))
-                }
+                Ok((_, location, PartitionRequest::MeasureSize(_))) => Some(
+                    replica(cx, location)
+                        .map(|(_, it)| PartitionResponse::MeasureSize(it.extent())),
+                ),
                 Ok((_, location, PartitionRequest::FindEpochEnd(wanted))) => {
-                    Some(find_epoch_end(cx, location, wanted).map(Answer::FindEpochEnd))
+                    Some(find_epoch_end(cx, location, wanted).map(PartitionResponse::FindEpochEnd))
                 }
-                Ok((_, location, PartitionRequest::ListProducers(_))) => {
-                    Some(self.list_producers(cx, location, &mut told).map(Answer::ListProducers))
-                }
+                Ok((_, location, PartitionRequest::ListProducers(_))) => Some(
+                    self.list_producers(cx, location, &mut told)
+                        .map(PartitionResponse::ListProducers),
+                ),
                 Ok((_, location, PartitionRequest::DeleteRecords(wanted))) => {
                     let deleted = delete_records(cx, location, wanted.before);
                     if let (Ok(log_start), PartitionLocation::Leader(log_key)) = (deleted, location)
@@ -318,7 +323,7 @@ impl PartitionCalls {
                         );
                         deletions.push((entry, log_key));
                     }
-                    Some(deleted.map(Answer::DeleteRecords))
+                    Some(deleted.map(PartitionResponse::DeleteRecords))
                 }
             };
             if let (Some(answer), Some(pending)) = (answer, self.pending.get_mut(key)) {
@@ -357,7 +362,7 @@ impl PartitionCalls {
             if self.pending.get(write.call_key).is_some()
                 && let Err(code) = self.write_marker(cx, coordinators, &write)
             {
-                let refusal = Answered { entry: write.entry, result: Err(code) };
+                let refusal = RoutedPartitionResponse { entry: write.entry, result: Err(code) };
                 self.answered(cx, coordinators, write.call_key, [refusal]);
             }
         }
@@ -374,11 +379,12 @@ impl PartitionCalls {
         let Some(mut deletions) = self.deletions.remove(&log_key) else { return };
         deletions.retain(|deletion| {
             let Some(outcome) = deletion.outcome(cx, log_key) else { return true };
-            let failure =
-                outcome.err().map(|code| Answered { entry: deletion.entry, result: Err(code) });
+            let failure = outcome
+                .err()
+                .map(|code| RoutedPartitionResponse { entry: deletion.entry, result: Err(code) });
             cx.post(
                 cx.metadata.shard,
-                Message::Answers {
+                Message::PartitionResponses {
                     request: deletion.call_key,
                     answers: failure.into_iter().collect(),
                 },
@@ -478,11 +484,19 @@ impl PartitionCalls {
     }
 
     /// The result for a marker that is replicated, or that has failed with `error`.
-    pub fn marker_result(&self, key: PartitionCallKey, entry: u32, error: ErrorCode) -> Answered {
+    pub fn marker_result(
+        &self,
+        key: PartitionCallKey,
+        entry: u32,
+        error: ErrorCode,
+    ) -> RoutedPartitionResponse {
         let fingerprint = self.pending.get(key).and_then(|it| it.fingerprints.get(&entry)).copied();
-        let result =
-            if error.is_none() { Ok(Answer::WriteMarker(fingerprint)) } else { Err(error) };
-        Answered { entry, result }
+        let result = if error.is_none() {
+            Ok(PartitionResponse::WriteMarker(fingerprint))
+        } else {
+            Err(error)
+        };
+        RoutedPartitionResponse { entry, result }
     }
 
     /// Lists a partition's producers. `told` counts the producers that the request has listed.

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringlog_api::produce::{Entry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction};
-use ringlog_api::{PARTITIONS_MAX, ReplyTo, Request, produce};
+use ringlog_api::{PARTITIONS_MAX, Request, ResponseTarget, produce};
 use ringlog_dirs::log_dirs::LogDir;
 use ringlog_dirs::space::SpaceAccount;
 use ringlog_ids::ShardId;
@@ -71,7 +71,7 @@ use crate::requests::saturation::Saturation;
 /// Who gets the results of a produce request.
 #[derive(Clone, Copy, Debug)]
 enum Requester {
-    Client(ReplyTo),
+    Client(ResponseTarget),
     /// The share partition with this key, which writes dead letters.
     Share(SharePartitionKey),
 }
@@ -305,7 +305,7 @@ fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
         cx.counters.error(to.api.key, entry.error);
     }
     let bytes = produce::reply(cx.metadata, to, &pending.topics, &pending.entries);
-    cx.reply(to, bytes.into());
+    cx.respond(to, bytes.into());
 }
 
 /// Whether a client's request needs no follower, and no disk that hangs. As in Kafka, its timeout
@@ -458,7 +458,7 @@ impl Produces {
             None => (None, None),
         };
         let pending = PendingProduce {
-            to: Requester::Client(request.reply_to()),
+            to: Requester::Client(request.response_target()),
             acks: acks_of(view.acks()).unwrap_or(Acks::Leader),
             topics: SmallVec::with_capacity(view.topics().len()),
             entries: SmallVec::new(),
@@ -560,11 +560,11 @@ impl Produces {
     ) {
         let waiting = pending.entries.iter().filter(|entry| !entry.done).count();
         if pending.acks == Acks::None
-            && let Requester::Client(ReplyTo { conn, sequence, .. }) = pending.to
+            && let Requester::Client(ResponseTarget { conn, sequence, .. }) = pending.to
         {
             match pending.entries.iter().find(|entry| !entry.error.is_none()) {
                 Some(entry) => fail_unacked(cx, conn, entry.error),
-                None => cx.outbox.to_clients.push_back((conn, ToClient::Reply(sequence, None))),
+                None => cx.outbox.to_clients.push_back((conn, ToClient::Respond(sequence, None))),
             }
         } else if waiting == 0 {
             reply(cx, &pending);

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringlog_coordinators::txn::settle::{Case, Finding, LeaderLog};
-use ringlog_coordinators::{Answer, TypedRequest, transaction_config, txn};
+use ringlog_coordinators::{CoordinatorResponse, TypedRequest, transaction_config, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
 use ringlog_partition::replica::{Acks, Advanced, Partition, Waiter, WaitsFor};
@@ -25,7 +25,7 @@ use crate::context::log_sets::LogSet;
 use crate::coordinators::Coordinators;
 use crate::memory::pool::{LogMemory, PoolMemory};
 use crate::message::event::{Event, Inquiry};
-use crate::message::{Answered, CoordinatorCaller, Message};
+use crate::message::{CoordinatorCaller, Message, RoutedPartitionResponse};
 
 /// The milliseconds between two looks at all logs.
 const LOOK_INTERVAL_MS: i64 = 5000;
@@ -43,8 +43,8 @@ pub struct MarkerCaller {
 
 impl MarkerCaller {
     fn refuse(self, cx: &mut Context<'_>, code: ErrorCode) {
-        let answers = vec![Answered { entry: self.entry, result: Err(code) }];
-        cx.post(cx.metadata.shard, Message::Answers { request: self.call_key, answers });
+        let answers = vec![RoutedPartitionResponse { entry: self.entry, result: Err(code) }];
+        cx.post(cx.metadata.shard, Message::PartitionResponses { request: self.call_key, answers });
     }
 }
 
@@ -267,7 +267,7 @@ impl Settlements {
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
         number: u64,
-        answer: Result<Answer, ErrorCode>,
+        answer: Result<CoordinatorResponse, ErrorCode>,
     ) {
         if number != self.rounds {
             return;

@@ -78,8 +78,8 @@ impl Diagnosis {
             self.fresh_until = Some(cx.core.read_clock() + CACHE_TIME);
         }
         for request in std::mem::take(&mut cx.outbox.undiagnosed) {
-            cx.respond(request, self.findings.clone());
+            cx.build_and_respond(request, self.findings.clone());
         }
-        clients.send_replies(cx);
+        clients.send_responses(cx);
     }
 }

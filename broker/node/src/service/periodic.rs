@@ -115,7 +115,7 @@ const WORK: &[Work] = &[
     // The group commit writes what this turn has appended.
     each_turn(|cx, shard| shard.components.commit(cx))
         .due(|cx, shard| shard.components.commit_deadline(cx)),
-    each_turn(|cx, shard| shard.clients.send_replies(cx)),
+    each_turn(|cx, shard| shard.clients.send_responses(cx)),
     // The commit may have freed memory and descriptors. Those who waited for them go on, and a
     // second commit writes their records.
     each_turn(|cx, shard| shard.components.disk.writer.open_waiting_segments(cx))
@@ -136,7 +136,7 @@ const WORK: &[Work] = &[
         }
     }),
     // Replies and messages leave last.
-    each_turn(|cx, shard| shard.clients.send_replies(cx)),
+    each_turn(|cx, shard| shard.clients.send_responses(cx)),
     each_turn(|cx, shard| shard.diagnosis.poll(cx, &mut shard.clients, &mut shard.components))
         .due(|cx, _| soon_if(cx, !cx.outbox.undiagnosed.is_empty())),
     each_turn(|cx, shard| shard.clients.observer.end_turn(cx)),
@@ -191,7 +191,7 @@ impl ShardState {
     /// Delivers the events and replies that the components have queued.
     pub fn deliver(&mut self, cx: &mut Context<'_>) {
         self.components.deliver_events(cx);
-        self.clients.send_replies(cx);
+        self.clients.send_responses(cx);
     }
 
     /// Runs the rows of [`WORK`] that belong to this occasion.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_api::fetch::Grant;
 use ringlog_api::share_fetch::{FetchBudget, ShareRequest, ShareResult};
-use ringlog_api::{ReplyTo, Request, share_fetch};
+use ringlog_api::{Request, ResponseTarget, share_fetch};
 use ringlog_coordinators::share::partition::{Acknowledgement, Refusal};
 use ringlog_coordinators::share::session::{Memory, Session, Update, Updated};
 use ringlog_ids::ShardId;
@@ -69,7 +69,7 @@ struct Fetch {
 }
 
 struct Pending {
-    to: ReplyTo,
+    to: ResponseTarget,
     /// The time for which records are locked, in milliseconds.
     lock_ms: i32,
     /// They are in the order of their partitions.
@@ -108,7 +108,7 @@ impl ShareRequests {
     ) {
         let mut wait = Duration::from_millis(parsed.wait_ms).min(FETCH_WAIT_MAX);
         let mut pending = Pending {
-            to: request.reply_to(),
+            to: request.response_target(),
             lock_ms: settings.record_lock_duration_ms,
             entries: Vec::new(),
             open_acknowledgements: 0,
@@ -139,7 +139,7 @@ impl ShareRequests {
             Err(code @ ErrorCode::ShareSessionLimitReached) => {
                 pending.refusal = Some((code, "The broker has no room for this share session."));
             }
-            Err(code) => return cx.reply(pending.to, share_fetch::refuse(pending.to, code, "")),
+            Err(code) => return cx.respond(pending.to, share_fetch::refuse(pending.to, code, "")),
         }
         if pending.fetch.as_ref().is_some_and(|it| it.budget.is_satisfied()) {
             // This fetch waits only for the backlog, and needs the time to read it.
@@ -254,7 +254,7 @@ impl ShareRequests {
             Some((code, message)) => share_fetch::refuse(to, code, message),
             None => share_fetch::reply(to, cx.metadata, lock_ms, &results),
         };
-        cx.reply(to, reply);
+        cx.respond(to, reply);
     }
 
     fn remove(&mut self, key: ShareRequestKey) -> Option<Pending> {

@@ -10,7 +10,7 @@ use std::path::Path;
 use ringlog_config::random_uuid;
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::LogKey;
-use ringlog_partition::tier::bucket::{Answer, BucketError, Request};
+use ringlog_partition::tier::bucket::{BucketError, BucketResult, Request};
 use ringlog_partition::tier::replica::{
     Problem, Purpose, Reconciliation, Ticket, Tier, TierContext,
 };
@@ -199,7 +199,7 @@ impl TieredReplicas {
         cx: &mut Context<'_>,
         context: &TierContext,
         log_key: LogKey,
-        answer: Option<(Ticket, Answer)>,
+        answer: Option<(Ticket, BucketResult)>,
     ) {
         let Some(tier) = tier_in(cx, log_key) else { return };
         let was_uploading = tier.is_uploading();

@@ -5,7 +5,7 @@ use ringlog_metadata::image::RECOVERING;
 use ringlog_storage::{AppendError, Memory, Truncation};
 
 use super::{Advanced, Partition};
-use crate::tier::bucket::{Answer, Request};
+use crate::tier::bucket::{BucketResult, Request};
 use crate::tier::layout::Keys;
 use crate::tier::replica::{Command, Reconciliation, ReplicaRole, Ticket, Tier, TierContext};
 
@@ -88,7 +88,7 @@ impl<M: Memory> Partition<M> {
     pub fn run_tier(
         &mut self,
         context: &TierContext,
-        answer: Option<(Ticket, Answer)>,
+        answer: Option<(Ticket, BucketResult)>,
         out: &mut Advanced,
     ) -> Vec<(Ticket, Request)> {
         let Some(tier) = &mut self.tier else { return Vec::new() };

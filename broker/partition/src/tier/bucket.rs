@@ -118,13 +118,13 @@ impl fmt::Display for BucketError {
 }
 
 /// The bucket's answer to a request.
-pub type Answer = Result<Response, BucketError>;
+pub type BucketResult = Result<Response, BucketError>;
 
 /// The object in the answer to a get, with its version, or `None` if the key has no object.
 ///
 /// # Errors
 /// The request has failed.
-pub fn object_in(answer: Answer) -> Result<Option<(Vec<u8>, Version)>, BucketError> {
+pub fn object_in(answer: BucketResult) -> Result<Option<(Vec<u8>, Version)>, BucketError> {
     match answer {
         Ok(Response::Object(bytes, version)) => Ok(Some((bytes, version))),
         Ok(_) | Err(BucketError::NotFound) => Ok(None),

@@ -21,7 +21,7 @@ use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_metadata::{Delta, Image, TopicPartition, tiering};
 use ringlog_wire::Uuid;
 
-use super::bucket::{Answer, BucketError, Condition, Request, Response, Version, object_in};
+use super::bucket::{BucketError, BucketResult, Condition, Request, Response, Version, object_in};
 use super::layout::{self, Keys};
 use super::manifest::{self, Manifest};
 use super::owner::BrokerView;
@@ -187,7 +187,7 @@ impl Janitor {
 
     /// Takes the answer to a request from [`Janitor::poll`]. The cluster owns the bucket with
     /// `generation`.
-    pub fn answered(&mut self, image: &Image, generation: u32, answer: Answer) {
+    pub fn answered(&mut self, image: &Image, generation: u32, answer: BucketResult) {
         let (Some(step), Some(round)) = (self.in_flight.take(), &mut self.round) else { return };
         if let JanitorRequest::DeleteSegments(count @ 2..) = step {
             self.in_flight = Some(JanitorRequest::DeleteSegments(count - 1));
@@ -234,9 +234,9 @@ impl Round {
         image: &Image,
         generation: u32,
         step: JanitorRequest,
-        answer: Answer,
+        answer: BucketResult,
     ) -> Result<(), JanitorProblem> {
-        let names = |answer: Answer| answer.map(Response::into_names);
+        let names = |answer: BucketResult| answer.map(Response::into_names);
         match step {
             JanitorRequest::ListRoot => {
                 let names = names(answer).map_err(JanitorProblem::Bucket)?;

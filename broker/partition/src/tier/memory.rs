@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use super::bucket::{BucketError, BucketResult, Condition, Request, Response, Version};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryBucket {
@@ -16,7 +16,7 @@ pub struct MemoryBucket {
 
 impl MemoryBucket {
     /// Answers a request, or fails as the fields say.
-    pub fn answer(&mut self, request: Request) -> Answer {
+    pub fn answer(&mut self, request: Request) -> BucketResult {
         self.requests += 1;
         let failure = self.failure.filter(|(number, _)| *number == self.requests);
         if failure.is_none() && !self.is_down {
@@ -29,7 +29,7 @@ impl MemoryBucket {
     }
 
     /// Answers a request without counting it. A get returns the whole object.
-    pub fn apply(&mut self, request: Request) -> Answer {
+    pub fn apply(&mut self, request: Request) -> BucketResult {
         match request {
             Request::Get { key, .. } => {
                 let bytes = self.objects.get(&key).ok_or(BucketError::NotFound)?;

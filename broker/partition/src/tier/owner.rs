@@ -20,7 +20,7 @@ use ringlog_wire::Uuid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::bucket::{Answer, BucketError, Condition, Request, Response, Version, object_in};
+use super::bucket::{BucketError, BucketResult, Condition, Request, Response, Version, object_in};
 use super::{layout, manifest};
 
 /// The key of the [`Owner`].
@@ -50,7 +50,7 @@ impl Owner {
     ///
     /// # Errors
     /// The request has failed, or the object cannot be read.
-    pub fn from_answer(answer: Answer) -> Result<Option<Owner>, OwnerProblem> {
+    pub fn from_answer(answer: BucketResult) -> Result<Option<Owner>, OwnerProblem> {
         match decode_answer::<Owner>(OWNER_KEY, answer)? {
             Some(Owner { generation: 0, .. }) => Err(OwnerProblem::Unreadable(OWNER_KEY)),
             owner => Ok(owner),
@@ -60,7 +60,7 @@ impl Owner {
 
 fn decode_answer<T: DeserializeOwned>(
     key: &'static str,
-    answer: Answer,
+    answer: BucketResult,
 ) -> Result<Option<T>, OwnerProblem> {
     let Some((bytes, _)) = object_in(answer).map_err(OwnerProblem::Bucket)? else {
         return Ok(None);
@@ -212,7 +212,7 @@ impl Proof {
     /// # Errors
     /// The request has failed, or the store has given the wrong answer. The proof may be continued,
     /// because a late request of an earlier attempt can cause a wrong answer too.
-    pub fn answered(&mut self, answer: Answer) -> Result<bool, OwnerProblem> {
+    pub fn answered(&mut self, answer: BucketResult) -> Result<bool, OwnerProblem> {
         self.content = self.content.wrapping_add(1);
         let stored = match answer {
             Ok(Response::Stored(version)) => Some(version),
@@ -330,7 +330,7 @@ impl Ownership {
     }
 
     /// Takes the answer to the request from [`Ownership::poll`].
-    pub fn answered(&mut self, view: &BrokerView<'_>, answer: Answer) {
+    pub fn answered(&mut self, view: &BrokerView<'_>, answer: BucketResult) {
         let (step, pause_ms) = match self.next_step(view.image, answer) {
             Ok(Some(step)) => (step, Some(0)),
             Ok(None) => {
@@ -359,7 +359,7 @@ impl Ownership {
     fn next_step(
         &mut self,
         image: &Image,
-        answer: Answer,
+        answer: BucketResult,
     ) -> Result<Option<BucketOwnershipStep>, OwnerProblem> {
         Ok(Some(match self.step {
             BucketOwnershipStep::ReadOwner => match Owner::from_answer(answer)? {

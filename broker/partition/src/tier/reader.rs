@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::bucket::{Answer, BucketError, Request, Version, object_in};
+use super::bucket::{BucketError, BucketResult, Request, Version, object_in};
 use super::layout::Keys;
 use super::manifest::{self, Manifest, Page, RemoteSegment};
 
@@ -72,7 +72,7 @@ impl ManifestReader {
     ///
     /// # Errors
     /// See [`ManifestError`]. A page can expire during the reading, so a new attempt may succeed.
-    pub fn answered(&mut self, answer: Answer) -> Result<Read, ManifestError> {
+    pub fn answered(&mut self, answer: BucketResult) -> Result<Read, ManifestError> {
         let unreadable = ManifestError::Unreadable(self.key());
         let Some((bytes, version)) = object_in(answer).map_err(ManifestError::Bucket)? else {
             return if self.partial.is_none() { Ok(Read::Missing) } else { Err(unreadable) };

@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use ringlog_bucket::{Done, Store};
 use ringlog_config::TierConfig;
-use ringlog_partition::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use ringlog_partition::tier::bucket::{
+    BucketError, BucketResult, Condition, Request, Response, Version,
+};
 use ringlog_shard::sim::{self, Machine, Random};
 
 use super::audit::{Audit, Objects};
@@ -183,7 +185,7 @@ impl Bucket {
         self.delayed.update(|count| count - usize::from(mishap.is_some()));
     }
 
-    fn apply(&self, sender: Sender, request: &Request) -> Answer {
+    fn apply(&self, sender: Sender, request: &Request) -> BucketResult {
         match request {
             Request::Get { key, range } => {
                 let objects = self.objects.borrow();

@@ -20,7 +20,7 @@ use crate::output::say;
 const WATCH: Duration = Duration::from_secs(5);
 
 /// The directories of each running broker.
-type Answers = BTreeMap<i32, Vec<DescribeLogDirsResult>>;
+type LogDirsByBroker = BTreeMap<i32, Vec<DescribeLogDirsResult>>;
 
 /// What is known about a cluster's load. Each list is empty, or has an entry for each partition.
 #[derive(Default)]
@@ -88,7 +88,7 @@ fn measure(bootstrap: &Bootstrap, view: &View) -> Result<Usage> {
     Ok(Usage { bytes, traffic, disks })
 }
 
-fn ask_all(bootstrap: &Bootstrap, view: &View) -> Result<Answers> {
+fn ask_all(bootstrap: &Bootstrap, view: &View) -> Result<LogDirsByBroker> {
     let ask = |(id, address)| {
         let everything = DescribeLogDirsRequest { topics: None };
         let answer: DescribeLogDirsResponse =
@@ -100,7 +100,7 @@ fn ask_all(bootstrap: &Bootstrap, view: &View) -> Result<Answers> {
 }
 
 /// The bytes of the largest replica of each partition.
-fn sizes(view: &View, answers: &Answers) -> Vec<i64> {
+fn sizes(view: &View, answers: &LogDirsByBroker) -> Vec<i64> {
     let mut largest = BTreeMap::<_, i64>::new();
     for topic in answers.values().flatten().flat_map(|dir| &dir.topics) {
         for replica in &topic.partitions {

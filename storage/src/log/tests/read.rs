@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::log::DiskPlan;
-use crate::{TimeAnswer, TimePlan, TimeStep};
+use crate::{TimePlan, TimeStep, TimestampAndOffset};
 
 #[test]
 fn memory_and_disk_give_the_same_bytes() {
@@ -126,7 +126,7 @@ fn a_slice_outlives_the_chunk() {
     assert!(Batch::parse(slices[0].as_ref()).is_ok());
 }
 
-fn find(bench: &mut Bench, target: i64) -> Option<TimeAnswer> {
+fn find(bench: &mut Bench, target: i64) -> Option<TimestampAndOffset> {
     let mut from = 0;
     let upto = bench.log().end_offset();
     let mut plan = bench.log().offset_for_timestamp(target, from, upto);

@@ -12,15 +12,15 @@ use ringlog_wire::sasl::Secret;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Answer, Call, Named, json};
+use super::{Call, Named, OperationResult, json};
 use crate::app::problem::{Problem, parse};
 
-pub(super) fn users(admin: &mut Admin, _: &Call<'_>) -> Answer {
+pub(super) fn users(admin: &mut Admin, _: &Call<'_>) -> OperationResult {
     let users = admin.with_any(user::list)?.into_iter();
     json(Value::from_iter(users.map(|(name, all)| json!({"name": name, "mechanisms": all}))))
 }
 
-pub(super) fn save_user(admin: &mut Admin, call: &Call<'_>) -> Answer {
+pub(super) fn save_user(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Form {
         name: String,
@@ -42,26 +42,26 @@ pub(super) fn save_user(admin: &mut Admin, call: &Call<'_>) -> Answer {
     call.done(if is_new { "add a user" } else { "change a password" }, &name, ())
 }
 
-pub(super) fn delete_user(admin: &mut Admin, call: &Call<'_>) -> Answer {
+pub(super) fn delete_user(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     let Named { name } = parse(call.body)?;
     admin.with_any(|client| user::delete(client, &name))?;
     call.done("delete a user", &name, ())
 }
 
-pub(super) fn add_acl(admin: &mut Admin, call: &Call<'_>) -> Answer {
+pub(super) fn add_acl(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     let acl: Acl = parse(call.body)?;
     admin.with_any(|client| acl.add(client))?;
     call.done("add an ACL", &format!("{acl:?}"), ())
 }
 
-pub(super) fn delete_acl(admin: &mut Admin, call: &Call<'_>) -> Answer {
+pub(super) fn delete_acl(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     let acl: Acl = parse(call.body)?;
     admin.with_any(|client| acl.delete(client))?;
     call.done("delete an ACL", &format!("{acl:?}"), ())
 }
 
 /// An entity is an object with a name for each of its types. Null stands for the type's default.
-pub(super) fn quotas(admin: &mut Admin, _: &Call<'_>) -> Answer {
+pub(super) fn quotas(admin: &mut Admin, _: &Call<'_>) -> OperationResult {
     let all = admin.with_any(|client| quota::describe(client, &Entity::new([])))?;
     json(Value::from_iter(all.iter().map(|(entity, name, value)| {
         json!({"entity": BTreeMap::from_iter(entity.parts()), "name": name, "value": value})
@@ -69,7 +69,7 @@ pub(super) fn quotas(admin: &mut Admin, _: &Call<'_>) -> Answer {
 }
 
 /// Sets a quota, or removes it if the value is null.
-pub(super) fn change_quota(admin: &mut Admin, call: &Call<'_>) -> Answer {
+pub(super) fn change_quota(admin: &mut Admin, call: &Call<'_>) -> OperationResult {
     #[derive(Deserialize)]
     struct Change {
         entity: BTreeMap<String, Option<String>>,

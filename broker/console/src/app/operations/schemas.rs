@@ -7,7 +7,7 @@ use ringlog_registry::Registered;
 use ringlog_tools::registry::{Registry, refusal};
 use serde_json::Value;
 
-use super::{Answer, Call, json};
+use super::{Call, OperationResult, json};
 use crate::registry::Session;
 
 /// The most subjects whose latest version the list describes.
@@ -19,7 +19,7 @@ impl Registry for Session<'_> {
     }
 }
 
-pub(super) fn subjects(_: &mut Admin, call: &Call<'_>) -> Answer {
+pub(super) fn subjects(_: &mut Admin, call: &Call<'_>) -> OperationResult {
     let target = format!("/schemas?latestOnly=true&limit={DESCRIBED_SUBJECTS_MAX}");
     let latest: Vec<Registered> = match call.registry.get(&target) {
         // The schemas are too large for one answer, but their subjects can still be listed.
@@ -36,13 +36,13 @@ pub(super) fn subjects(_: &mut Admin, call: &Call<'_>) -> Answer {
     json(Value::from_iter(call.registry.subjects(false)?.iter().map(describe)))
 }
 
-pub(super) fn subject(_: &mut Admin, call: &Call<'_>) -> Answer {
+pub(super) fn subject(_: &mut Admin, call: &Call<'_>) -> OperationResult {
     let name: String = call.parameter("name")?;
     let versions = call.registry.versions(&name)?;
     json(json!({ "versions": versions, "level": call.registry.level(Some(&name))? }))
 }
 
-pub(super) fn version(_: &mut Admin, call: &Call<'_>) -> Answer {
+pub(super) fn version(_: &mut Admin, call: &Call<'_>) -> OperationResult {
     let name: String = call.parameter("name")?;
     json(call.registry.version(&name, Some(call.parameter("version")?))?)
 }

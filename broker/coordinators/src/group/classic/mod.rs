@@ -93,11 +93,11 @@ pub(crate) struct Turn<'a> {
 
 impl Turn<'_> {
     fn join_reply(&mut self, to: Ticket, response: JoinGroupResponse) {
-        self.out.reply(to, Response::Join(response));
+        self.out.respond(to, Response::Join(response));
     }
 
     fn sync_reply(&mut self, to: Ticket, response: SyncGroupResponse) {
-        self.out.reply(to, Response::Sync(response));
+        self.out.respond(to, Response::Sync(response));
     }
 
     fn join_error(&mut self, to: Ticket, member_id: &str, error_code: ErrorCode) {

@@ -58,7 +58,7 @@ impl Groups {
                 return self.answer_operator(&group_id, purpose, Ok(results), out);
             }
         };
-        out.reply(to, group::Response::Share(response));
+        out.respond(to, group::Response::Share(response));
     }
 
     fn share_group(&self, id: &str) -> Result<&ShareGroup, GroupError> {
@@ -210,7 +210,7 @@ impl Groups {
         match purpose {
             Purpose::Subscription => {}
             Purpose::AlterOffsets(to) | Purpose::DeleteOffsets(to) => {
-                out.reply(to, group::Response::Share(Response::Offsets(results)));
+                out.respond(to, group::Response::Share(Response::Offsets(results)));
             }
             Purpose::DeleteGroup(to) => {
                 let failure = match results {
@@ -224,7 +224,7 @@ impl Groups {
                     }
                     None => self.delete(group_id, out),
                 };
-                out.reply(to, group::Response::Delete(result));
+                out.respond(to, group::Response::Delete(result));
             }
         }
     }

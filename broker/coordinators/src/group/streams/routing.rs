@@ -30,10 +30,10 @@ impl Groups {
         match event {
             Event::Heartbeat(to, call) => {
                 let response = self.streams_heartbeat(now, &call, out);
-                out.reply(to, Response::StreamsHeartbeat(response));
+                out.respond(to, Response::StreamsHeartbeat(response));
             }
             Event::Describe(to, Describe { group_id }) => {
-                out.reply(to, Response::StreamsDescribe(self.describe_streams(group_id)));
+                out.respond(to, Response::StreamsDescribe(self.describe_streams(group_id)));
             }
             Event::TopicsCreated { group_id, failures } => {
                 if let Some(Group::Streams(group)) = self.groups.get_mut(group_id.as_str()) {

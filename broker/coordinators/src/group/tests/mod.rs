@@ -135,7 +135,7 @@ impl<P: membership::Protocol> Membership<P> {
 /// The request and the response of a command that must be a reply.
 pub(super) fn reply(command: Command) -> (Ticket, Response) {
     match command {
-        Command::Reply { to, response } => (to, response),
+        Command::Respond { to, response } => (to, response),
         other => panic!("{other:?} is not a reply"),
     }
 }
@@ -194,7 +194,7 @@ impl Bench {
             match command {
                 Command::CallState(call) => assert_eq!(self.call.replace(call), None),
                 Command::CreateTopics(creation) => self.creations.push(creation),
-                Command::Reply { to, response } => {
+                Command::Respond { to, response } => {
                     assert!(to.0 <= self.tickets, "{to:?} was never given out");
                     assert_eq!(self.answers.insert(to, response), None, "{to:?} is answered twice");
                 }

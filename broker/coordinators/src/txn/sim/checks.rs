@@ -22,7 +22,7 @@ impl World {
         let parked = self.machine.unload();
         let dropped = std::mem::take(&mut self.pending).into_iter().flat_map(|(_, all)| all);
         let waiting = dropped.filter_map(|command| match command {
-            Command::Reply { to, .. } => Some(to),
+            Command::Respond { to, .. } => Some(to),
             Command::WriteMarkers(_) => None,
         });
         let waiting: Vec<Ticket> = waiting.chain(parked).collect();

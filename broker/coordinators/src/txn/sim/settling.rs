@@ -278,8 +278,8 @@ impl World {
         let mut for_leader = None;
         for command in output.commands {
             match command {
-                Command::Reply { to: LEADER, response } => for_leader = Some(response),
-                Command::Reply { to, response } => {
+                Command::Respond { to: LEADER, response } => for_leader = Some(response),
+                Command::Respond { to, response } => {
                     let (code, identity) = read(response);
                     self.tell(to.0 as usize, code, identity);
                 }

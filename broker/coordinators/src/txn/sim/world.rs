@@ -258,7 +258,7 @@ impl World {
 
     fn carry_out(&mut self, command: Command) {
         match command {
-            Command::Reply { to, response } => {
+            Command::Respond { to, response } => {
                 let (code, identity) = read(response);
                 self.answer(to, code, identity);
             }

@@ -157,7 +157,7 @@ fn rule_37_many_bad_partitions_take_no_time() {
     let output =
         fixture.machine.step(fixture.now_ms, Event::AddPartitions(TICKET, request), &mut || None);
     assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
-    let [Command::Reply { response: Response::AddPartitions(told), .. }] = &output.commands[..]
+    let [Command::Respond { response: Response::AddPartitions(told), .. }] = &output.commands[..]
     else {
         panic!("{output:?}")
     };

@@ -289,7 +289,7 @@ fn show_record(record: &TransactionRecord) -> String {
 
 fn show_command(command: &Command) -> String {
     match command {
-        Command::Reply { response, .. } => show_response(response),
+        Command::Respond { response, .. } => show_response(response),
         Command::WriteMarkers(markers) => {
             let Markers { transactional_id, producer_id, producer_epoch, .. } = markers;
             let Markers { committed, transaction_version, partitions, .. } = markers;

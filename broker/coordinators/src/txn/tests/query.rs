@@ -14,7 +14,7 @@ fn describe(fixture: &mut Fixture, id: &str) -> TransactionState {
     let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
     assert!(output.records.is_empty());
     match &output.commands[..] {
-        [Command::Reply { to: TICKET, response: Response::Describe(state) }] => state.clone(),
+        [Command::Respond { to: TICKET, response: Response::Describe(state) }] => state.clone(),
         other => panic!("{other:?}"),
     }
 }
@@ -64,7 +64,7 @@ fn rule_43_transactions_are_listed_by_what_is_asked_for() {
     let mut check = |filters: Filters, ids: &str| {
         let event = Event::List(TICKET, List { filters: Arc::new(filters.clone()) });
         let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
-        let [Command::Reply { to: TICKET, response: Response::List(listed) }] =
+        let [Command::Respond { to: TICKET, response: Response::List(listed) }] =
             &output.commands[..]
         else {
             panic!("{output:?}")

@@ -15,7 +15,7 @@ use ringlog_wire::records::{
 use super::*;
 use crate::cluster::admission::{self, Applicant};
 use crate::cluster::holds::{Guarded, Holds};
-use crate::cluster::survey::{Answers, RetentionCheck};
+use crate::cluster::survey::{RetentionCheck, RetentionReports};
 use crate::defaults::BrokerDefaults;
 use crate::image::{DIRECTORY_MIGRATING, RESOURCE_BROKER, RESOURCE_TOPIC};
 use crate::internal_topics::Kind;
@@ -129,7 +129,7 @@ fn answered_with(configs: Vec<DescribeConfigsResourceResult>) -> RetentionCheck 
     let result =
         DescribeConfigsResult { resource_name: PEER.to_string(), configs, ..Default::default() };
     let response = DescribeConfigsResponse { results: vec![result], ..Default::default() };
-    let mut survey = RetentionCheck::new(NODE, Answers::default());
+    let mut survey = RetentionCheck::new(NODE, RetentionReports::default());
     assert!(survey.answered(PEER, 0, &response));
     survey
 }
@@ -172,7 +172,7 @@ fn each_default_that_keeps_less_is_held_until_it_is_set() {
     ] {
         assert_eq!(surveyed(&[(name, not_more)]).holds(0, &image), Holds::default(), "{name}");
         let mut survey = surveyed(&[(name, more)]);
-        let saved = Answers::parse(survey.answers().render().as_bytes());
+        let saved = RetentionReports::parse(survey.answers().render().as_bytes());
         assert_eq!(saved.as_ref(), Ok(survey.answers()), "{name}");
 
         let holds = survey.holds(0, &image);
@@ -230,7 +230,7 @@ fn brokers_take_turns_and_silent_ones_are_waited_for() {
     let fenced = |id| RegisterBrokerRecord { fenced: true, ..broker(id, &[]) }.into();
     let brokers = [broker(1, &[]).into(), broker(2, &[]).into(), fenced(3), fenced(5)];
     let image = image_of(&[&brokers[..], &replica(3, OTHER_DIRECTORY)].concat());
-    let mut survey = RetentionCheck::new(NODE, Answers::default());
+    let mut survey = RetentionCheck::new(NODE, RetentionReports::default());
     assert_eq!(
         [0; 3].map(|now_ms| survey.choose(now_ms, &image).map(|it| it.id)),
         [1, 2, 1].map(Some)

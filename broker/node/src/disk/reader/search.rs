@@ -1,7 +1,9 @@
 //! Finds the first record at or after a time, step by step: index, segment, compressed batch.
 
 use ringlog_partition::replica::read_error;
-use ringlog_storage::{DiskPlan, OpenBatch, ReadError, ReadPlan, TimeAnswer, TimePlan, TimeStep};
+use ringlog_storage::{
+    DiskPlan, OpenBatch, ReadError, ReadPlan, TimePlan, TimeStep, TimestampAndOffset,
+};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{BatchError, Codecs};
 
@@ -97,7 +99,7 @@ impl DiskReader {
         &mut self,
         cx: &mut Context<'_>,
         mut read: ColdRead,
-        found: Result<Result<TimeAnswer, i64>, BatchError>,
+        found: Result<Result<TimestampAndOffset, i64>, BatchError>,
     ) {
         self.searches_running -= 1;
         let ReadFor::Offsets { request, at, target, upto, .. } = read.purpose else { return };

@@ -3,7 +3,7 @@
 //! Nothing records where a session is, so a shard that lacks one asks all others. If that fails,
 //! the client gets FETCH_SESSION_ID_NOT_FOUND and begins a new session, as after an eviction.
 
-use ringlog_api::ReplyTo;
+use ringlog_api::ResponseTarget;
 use ringlog_api::fetch::{FetchPrincipal, Grant};
 use ringlog_ids::ShardId;
 use ringlog_partition::fetch_session::{EPOCH_FIRST, EPOCH_LAST, FetchSession};
@@ -12,7 +12,7 @@ use ringlog_shard::ConnId;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::RequestView;
 
-use super::{Fetches, Origin, PASS_WAIT_MIN, reply_empty};
+use super::{Fetches, Origin, PASS_WAIT_MIN, respond_empty};
 use crate::context::Context;
 use crate::message::{Handover, Message};
 
@@ -22,7 +22,7 @@ const PARKED_BYTES_MAX: usize = 64 << 10;
 
 /// The sender of a fetch, with its rights and its quota.
 pub(super) struct Client {
-    pub to: ReplyTo,
+    pub to: ResponseTarget,
     pub principal: Option<Box<FetchPrincipal>>,
     pub grant: Grant,
 }
@@ -91,7 +91,7 @@ impl Fetches {
         let waiting = session.waiting.take().and_then(|key| self.pending.get(key));
         if let Some(Origin::Client(to)) = waiting.map(|it| it.origin) {
             self.disconnected(cx, to.conn);
-            reply_empty(cx, to, ErrorCode::None, id);
+            respond_empty(cx, to, ErrorCode::None, id);
         }
         Some(Box::new(session))
     }

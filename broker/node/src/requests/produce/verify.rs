@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringlog_coordinators::{Answer, TypedRequest, txn};
+use ringlog_coordinators::{CoordinatorResponse, TypedRequest, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::{Guard, Waiter};
 use ringlog_partition::slab::{LogKey, VerificationKey, next_key};
@@ -171,7 +171,7 @@ impl Produces {
         &mut self,
         cx: &mut Context<'_>,
         key: VerificationKey,
-        answer: Result<Answer, ErrorCode>,
+        answer: Result<CoordinatorResponse, ErrorCode>,
     ) {
         let Some(pending) = self.verifications.remove(key) else { return };
         let answers = match answer.map(txn::Verify::response) {

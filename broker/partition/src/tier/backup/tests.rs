@@ -1,5 +1,5 @@
 use super::*;
-use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use crate::tier::bucket::{BucketError, BucketResult, Condition, Request, Response, Version};
 
 const INTERVAL_MS: i64 = 30_000;
 
@@ -11,7 +11,7 @@ struct Bucket {
 }
 
 impl Bucket {
-    fn answer(&mut self, request: Request) -> Answer {
+    fn answer(&mut self, request: Request) -> BucketResult {
         let version = Version(self.puts.to_string());
         match request {
             Request::Get { .. } => {

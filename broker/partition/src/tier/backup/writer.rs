@@ -6,7 +6,7 @@
 //! another takes over within two rounds when it dies or loses its access to the bucket.
 
 use super::{Backup, Head, OFFSETS_BYTES_MAX};
-use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use crate::tier::bucket::{BucketError, BucketResult, Condition, Request, Response, Version};
 
 /// How many task intervals lie between two rounds. That is a minute by default.
 const ROUND_INTERVALS: i64 = 2;
@@ -177,7 +177,7 @@ impl Writer {
     }
 
     /// Takes the answer to a [`Next::Ask`].
-    pub fn answered(&mut self, now_ms: i64, answer: Answer) -> Next {
+    pub fn answered(&mut self, now_ms: i64, answer: BucketResult) -> Next {
         match (std::mem::replace(&mut self.phase, Phase::Idle), answer) {
             (Phase::Reading(own), Ok(Response::Object(bytes, version))) => {
                 match Head::split(&bytes) {

@@ -8,7 +8,7 @@ use ringlog_storage::remote_index::{RemoteChunk, RemoteIndex};
 use ringlog_storage::transaction::AbortedTxn;
 
 use super::batches::Batches;
-use crate::tier::bucket::{Answer, BucketError, Request, Response, object_in};
+use crate::tier::bucket::{BucketError, BucketResult, Request, Response, object_in};
 use crate::tier::layout::Keys;
 use crate::tier::manifest::{self, Manifest, RemoteSegment};
 
@@ -113,7 +113,7 @@ impl Download {
     /// See [`Fault`]. After [`BucketError::NotFound`], send [`Download::manifest_request`].
     pub fn verify<S: AsRef<[u8]>>(
         &mut self,
-        answer: Answer,
+        answer: BucketResult,
         keep: impl FnOnce(&[u8]) -> Vec<S>,
     ) -> Result<Content<S>, Fault> {
         let Response::Object(bytes, _) = answer.map_err(Fault::Unavailable)? else {
@@ -145,7 +145,7 @@ impl Download {
     }
 
     /// Why the object is missing, according to the answer to [`Download::manifest_request`].
-    pub fn explain(&self, answer: Answer) -> Fault {
+    pub fn explain(&self, answer: BucketResult) -> Fault {
         let manifest = match object_in(answer) {
             Ok(found) => found.and_then(|(bytes, _)| manifest::decode::<Manifest>(&bytes)),
             Err(error) => return Fault::Unavailable(error),

@@ -8,7 +8,7 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 
 use super::*;
-use crate::tier::bucket::{Answer, BucketError, Request, Response, Version};
+use crate::tier::bucket::{BucketError, BucketResult, Request, Response, Version};
 use crate::tier::layout::Keys;
 use crate::tier::manifest::{self, Manifest, RemoteSegment};
 
@@ -102,7 +102,7 @@ impl World {
         self.objects.insert(self.keys.manifest(), manifest::encode(&self.manifest));
     }
 
-    fn answer(&self, request: Request) -> Answer {
+    fn answer(&self, request: Request) -> BucketResult {
         let Request::Get { key, range } = request else { panic!("a reader only gets") };
         if self.is_down {
             return Err(BucketError::Failed("down".into()));

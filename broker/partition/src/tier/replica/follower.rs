@@ -7,7 +7,7 @@ use ringlog_storage::Memory;
 
 use super::problem::Problem;
 use super::state::{Relation, Replica, Task, producers_in};
-use crate::tier::bucket::Answer;
+use crate::tier::bucket::BucketResult;
 use crate::tier::manifest::Manifest;
 use crate::tier::reader::Read;
 
@@ -29,7 +29,11 @@ impl<M: Memory> Replica<'_, M> {
         }
     }
 
-    pub(super) fn continue_follower(&mut self, task: Task, answer: Answer) -> Result<(), Problem> {
+    pub(super) fn continue_follower(
+        &mut self,
+        task: Task,
+        answer: BucketResult,
+    ) -> Result<(), Problem> {
         match task {
             Task::ReadManifest(reader) => match self.read_on(reader, answer)? {
                 Read::More => return Ok(()),

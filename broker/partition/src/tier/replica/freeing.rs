@@ -11,7 +11,7 @@ use ringlog_storage::Memory;
 
 use super::problem::Problem;
 use super::state::{Check, Command, Failure, PAUSE_MS_MIN, Purpose, Replica, Ticket};
-use crate::tier::bucket::{Answer, Request, Response};
+use crate::tier::bucket::{BucketResult, Request, Response};
 use crate::tier::manifest::Manifest;
 
 impl<M: Memory> Replica<'_, M> {
@@ -48,7 +48,7 @@ impl<M: Memory> Replica<'_, M> {
     }
 
     /// Takes the answer to a request of a check. A failure stops no upload.
-    pub(super) fn check_answered(&mut self, ticket: Ticket, answer: Answer) {
+    pub(super) fn check_answered(&mut self, ticket: Ticket, answer: BucketResult) {
         if let Some(check) = self.tier.checks.in_flight.take_if(|it| it.ticket == ticket)
             && let Err(problem) = self.continue_check(check, answer)
         {
@@ -63,7 +63,7 @@ impl<M: Memory> Replica<'_, M> {
         }
     }
 
-    fn continue_check(&mut self, check: Check, answer: Answer) -> Result<(), Problem> {
+    fn continue_check(&mut self, check: Check, answer: BucketResult) -> Result<(), Problem> {
         let keys = &self.tier.keys;
         let name = &check.segment.name;
         let prefix = keys.folder(name);

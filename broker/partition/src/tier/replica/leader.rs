@@ -10,7 +10,7 @@ use super::problem::Problem;
 use super::state::{
     Command, Purpose, Reconciliation, Relation, Replica, Task, Ticket, Uploading, producers_in,
 };
-use crate::tier::bucket::{Answer, Condition, Request, Response, Version};
+use crate::tier::bucket::{BucketResult, Condition, Request, Response, Version};
 use crate::tier::layout;
 use crate::tier::manifest::{self, Manifest, Page};
 use crate::tier::reader::Read;
@@ -102,7 +102,11 @@ impl<M: Memory> Replica<'_, M> {
         self.write(manifest, gone, condition);
     }
 
-    pub(super) fn continue_leader(&mut self, task: Task, answer: Answer) -> Result<(), Problem> {
+    pub(super) fn continue_leader(
+        &mut self,
+        task: Task,
+        answer: BucketResult,
+    ) -> Result<(), Problem> {
         match (task, answer) {
             (Task::ReadManifest(reader), answer) => match self.read_on(reader, answer)? {
                 Read::More => {}
@@ -244,7 +248,7 @@ impl<M: Memory> Replica<'_, M> {
         }
     }
 
-    fn read_outcomes(&mut self, answer: Answer) -> Result<(), Problem> {
+    fn read_outcomes(&mut self, answer: BucketResult) -> Result<(), Problem> {
         let manifest = self.tier.manifest.clone().filter(|_| self.is_reconciling());
         let Some(last) = manifest.as_ref().and_then(|it| it.segments().next_back()) else {
             return Ok(());

@@ -18,7 +18,7 @@ pub use self::state::{Command, Purpose, Reconciliation, ReplicaRole, Ticket, Tie
 use ringlog_storage::{Log, Memory};
 
 use self::state::{Replica, Task};
-use super::bucket::Answer;
+use super::bucket::BucketResult;
 
 impl Tier {
     /// Begins whatever is due. Call it about once a second, and after each answer.
@@ -40,7 +40,7 @@ impl Tier {
         log: &mut Log<M>,
         high_watermark: i64,
         ticket: Ticket,
-        answer: Answer,
+        answer: BucketResult,
         out: &mut Vec<Command>,
     ) {
         let leads = self.role.leads;

@@ -9,7 +9,7 @@ use ringlog_storage::transaction::Marker;
 use ringlog_storage::{Log, Memory, Piece, Resume, Upload, UploadError};
 
 use super::problem::Problem;
-use crate::tier::bucket::{Answer, BucketError, Condition, Request, Version, object_in};
+use crate::tier::bucket::{BucketError, BucketResult, Condition, Request, Version, object_in};
 use crate::tier::layout::Keys;
 use crate::tier::manifest::{self, Manifest, Page, RemoteSegment};
 use crate::tier::reader::{ManifestReader, Read};
@@ -351,7 +351,7 @@ impl Tier {
         self.deletions.problem = self.role.leads.then(|| error.into());
     }
 
-    pub(super) fn deleted(&mut self, context: &TierContext, answer: Answer) {
+    pub(super) fn deleted(&mut self, context: &TierContext, answer: BucketResult) {
         self.deletions.is_in_flight = false;
         match answer {
             Ok(_) => self.deletions.problem = None,
@@ -468,7 +468,11 @@ impl<M: Memory> Replica<'_, M> {
     }
 
     /// Takes an answer for `reader`, and sends its next request if it needs one.
-    pub fn read_on(&mut self, mut reader: ManifestReader, answer: Answer) -> Result<Read, Problem> {
+    pub fn read_on(
+        &mut self,
+        mut reader: ManifestReader,
+        answer: BucketResult,
+    ) -> Result<Read, Problem> {
         let read = reader.answered(answer)?;
         match &read {
             Read::More => {
@@ -500,7 +504,7 @@ impl<M: Memory> Replica<'_, M> {
     pub fn index_in(
         &self,
         segment: &RemoteSegment,
-        answer: Answer,
+        answer: BucketResult,
     ) -> Result<RemoteIndex, Problem> {
         let offsets = segment.base_offset..segment.end_offset;
         let index = object_in(answer)?.and_then(|(bytes, _)| RemoteIndex::decode(offsets, &bytes));
@@ -538,7 +542,7 @@ impl<M: Memory> Replica<'_, M> {
 }
 
 /// The producer snapshot in `answer`, or `None` if the object is missing or damaged.
-pub(super) fn producers_in(answer: Answer) -> Result<Option<Vec<u8>>, Problem> {
+pub(super) fn producers_in(answer: BucketResult) -> Result<Option<Vec<u8>>, Problem> {
     let bytes = object_in(answer)?.map(|(bytes, _)| bytes);
     Ok(bytes.filter(|bytes| ProducerTable::decode_snapshot(bytes, 1).is_ok()))
 }

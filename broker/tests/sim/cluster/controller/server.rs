@@ -83,7 +83,7 @@ impl Request<'_> {
     }
 
     /// Encodes the response frame for this request.
-    fn reply(&self, response: impl Message) -> Vec<u8> {
+    fn respond(&self, response: impl Message) -> Vec<u8> {
         let RequestHeader { version, correlation_id, .. } = self.header;
         let mut out = Vec::new();
         let start = header::begin_response(&self.api, version, correlation_id, &mut out);
@@ -138,29 +138,29 @@ impl Voter {
                     min_version: api.min,
                     max_version: api.max,
                 };
-                request.reply(ApiVersionsResponse {
+                request.respond(ApiVersionsResponse {
                     api_keys: self.apis().map(entry).collect(),
                     ..Default::default()
                 })
             }
             "DescribeCluster" if controller.borrow().metadata_version < VERSION_DESCRIBING => {
-                request.reply(DescribeClusterResponse {
+                request.respond(DescribeClusterResponse {
                     error_code: ErrorCode::UnsupportedVersion,
                     ..Default::default()
                 })
             }
-            "DescribeCluster" => request.reply(DescribeClusterResponse {
+            "DescribeCluster" => request.respond(DescribeClusterResponse {
                 cluster_id: CLUSTER_ID.into(),
                 endpoint_type: ENDPOINTS_CONTROLLERS,
                 ..Default::default()
             }),
-            "DescribeQuorum" => request.reply(controller.borrow().quorum.describe(self.id)),
-            "Fetch" => request.reply(self.fetch(request.read(), request.header.version).await),
+            "DescribeQuorum" => request.respond(controller.borrow().quorum.describe(self.id)),
+            "Fetch" => request.respond(self.fetch(request.read(), request.header.version).await),
             "FetchSnapshot" => {
                 let asked = request.read::<FetchSnapshotRequest>().topics.remove(0);
                 let part = controller.borrow().quorum.fetch_snapshot(self.id, &asked.partitions[0]);
                 let topics = vec![TopicResponse { name: asked.name, partitions: vec![part] }];
-                request.reply(FetchSnapshotResponse { topics, ..Default::default() })
+                request.respond(FetchSnapshotResponse { topics, ..Default::default() })
             }
             _ => {
                 // A deposed leader cannot commit, so it responds only after it has resigned.
@@ -211,7 +211,7 @@ impl Voter {
                 let error_code = *result.as_ref().err().unwrap_or(&ErrorCode::None);
                 let mut response = result.unwrap_or_default();
                 response.error_code = error_code;
-                request.reply(response)
+                request.respond(response)
             }};
         }
         match request.api.name {
@@ -221,10 +221,10 @@ impl Voter {
             "AllocateProducerIds" => reply!(controller.allocate_producer_ids(request.read())),
             "AssignReplicasToDirs" => reply!(controller.assign_directories(request.read())),
             "Envelope" => reply!(Ok(self.open_envelope(controller, request.read()))),
-            "CreateTopics" => request.reply(controller.create_topics(request.read(), is_active)),
-            "CreatePartitions" => request.reply(controller.create_partitions(request.read())),
-            "DeleteTopics" => request.reply(controller.delete_topics(request.read())),
-            "DescribeQuorum" => request.reply(controller.quorum.describe(self.id)),
+            "CreateTopics" => request.respond(controller.create_topics(request.read(), is_active)),
+            "CreatePartitions" => request.respond(controller.create_partitions(request.read())),
+            "DeleteTopics" => request.respond(controller.delete_topics(request.read())),
+            "DescribeQuorum" => request.respond(controller.quorum.describe(self.id)),
             name => panic!("protocol: {name} cannot be forwarded"),
         }
     }

@@ -38,7 +38,7 @@ impl Sim {
         }
         let mut answer = None;
         for command in out.commands {
-            if let Command::Reply { response, .. } = command {
+            if let Command::Respond { response, .. } = command {
                 assert!(answer.replace(response).is_none(), "a request is answered once");
             } else if let Command::CreateTopics(creation) = command {
                 self.creations.insert(0, creation);

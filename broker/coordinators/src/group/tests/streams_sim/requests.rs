@@ -75,7 +75,8 @@ impl Sim {
         let app = self.app.unwrap_or(thread.app);
         let mut is_accepted = false;
         for command in &out.commands {
-            if let Command::Reply { response: Response::StreamsHeartbeat(response), .. } = command {
+            if let Command::Respond { response: Response::StreamsHeartbeat(response), .. } = command
+            {
                 let code = response.error_code;
                 let message = &response.error_message;
                 let is_right = self.may_answer(thread, epoch, code);
