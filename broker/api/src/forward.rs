@@ -74,14 +74,14 @@ pub(crate) fn handle_decoded(request: &Request<'_>, forwardable: Forwardable) ->
     Outcome::Forward(Box::new(Wrapped { wait, ..wrap(request) }), Box::new(after))
 }
 
-/// Sends the controller `body` on behalf of the client of `request`. `respond` builds the client's
+/// Sends the controller `body` on behalf of the client of `request`. `then` builds the client's
 /// reply from the controller's response, or from the error that explains why there is none.
 pub fn call<R: Message>(
     request: &Request<'_>,
     api: &'static Api,
     version: i16,
     body: &impl Message,
-    respond: impl FnOnce(&MetadataCache, Result<R, MetadataError>) -> EncodedResponse<Slice> + 'static,
+    then: impl FnOnce(&MetadataCache, Result<R, MetadataError>) -> EncodedResponse<Slice> + 'static,
 ) -> Outcome {
     let mut bytes = Vec::new();
     body.write(version, &mut bytes);
@@ -89,7 +89,7 @@ pub fn call<R: Message>(
     wrapped.bytes += request.body.len();
     let after =
         move |metadata: &MetadataCache, _: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
-            Outcome::Respond(respond(metadata, decoded(api, version, result)))
+            Outcome::Respond(then(metadata, decoded(api, version, result)))
         };
     Outcome::Forward(Box::new(wrapped), Box::new(after))
 }

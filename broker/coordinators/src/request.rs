@@ -54,7 +54,9 @@ macro_rules! pairs {
             }
 
             fn response(answer: CoordinatorResponse) -> $response {
-                if let CoordinatorResponse::$coordinator(inner) = answer $(&& let $variant(inner) = inner)+ {
+                if let CoordinatorResponse::$coordinator(inner) = answer
+                    $(&& let $variant(inner) = inner)+
+                {
                     return inner;
                 }
                 wrong_answer(stringify!($request))

@@ -12,7 +12,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::classic::{self, ClassicGroup, Joining, Turn};
 use super::config::MEMBER_ID_BYTES_MAX;
-use super::consumer::{GroupStepResult, Member};
+use super::consumer::{GroupOutcome, Member};
 use super::event::{Output, Response};
 use super::kind::Group;
 use super::{Groups, Now, records};
@@ -128,7 +128,7 @@ impl Groups {
             Some(Group::Classic(group)) => group.growth_by(&request),
             Some(Group::Consumer(_)) => {
                 let synced = self.on_consumer(at, &group_id, out, |group, at| {
-                    group.classic_sync(at, &request).map(GroupStepResult::only)
+                    group.classic_sync(at, &request).map(GroupOutcome::only)
                 });
                 return out.respond(to, synced.map_or_else(|it| refuse(it.code), Response::Sync));
             }
@@ -156,7 +156,7 @@ impl Groups {
             }
             Some(Group::Consumer(_)) => {
                 let result = self.on_consumer(at, &request.group_id, out, |group, at| {
-                    group.classic_heartbeat(at, request).map(GroupStepResult::only)
+                    group.classic_heartbeat(at, request).map(GroupOutcome::only)
                 });
                 result.map_or_else(|error| error.code, |response| response.error_code)
             }

@@ -15,7 +15,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::heartbeat::MemberUpdate;
 use super::member::{Member, MemberState};
 use super::step::Context;
-use super::{Client, ConsumerGroup, GroupError, GroupStepResult, MigrationPolicy, migrate};
+use super::{Client, ConsumerGroup, GroupError, GroupOutcome, MigrationPolicy, migrate};
 use crate::group::deadlines::TimerKind;
 use crate::group::membership::GroupMember;
 use crate::group::rules;
@@ -44,7 +44,7 @@ impl ConsumerGroup {
         version: i16,
         request: &JoinGroupRequest,
         ids: &mut dyn FnMut() -> Uuid,
-    ) -> Result<GroupStepResult<JoinGroupResponse>, GroupError> {
+    ) -> Result<GroupOutcome<JoinGroupResponse>, GroupError> {
         self.check_join(at, request)?;
         let is_new = request.member_id.is_empty();
         let id = if is_new { ids().to_string() } else { request.member_id.clone() };
@@ -52,7 +52,7 @@ impl ConsumerGroup {
         self.check_size(&id, instance_id, at.config)?;
         self.check_protocols(&id, request)?;
         if is_new && instance_id.is_none() && version >= MEMBER_ID_REQUIRED_VERSION {
-            return Ok(GroupStepResult::only(JoinGroupResponse {
+            return Ok(GroupOutcome::only(JoinGroupResponse {
                 error_code: ErrorCode::MemberIdRequired,
                 member_id: id,
                 ..JoinGroupResponse::default()
@@ -79,7 +79,7 @@ impl ConsumerGroup {
         rules::check_batch(&decided.records, at.config.batch_bytes_max)?;
         let (records, member) = self.apply_step(at, decided);
         self.expect_classic(at.now_ms, &member, &join);
-        Ok(GroupStepResult { records, response: join_response(&member), downgrade: None })
+        Ok(GroupOutcome { records, response: join_response(&member), downgrade: None })
     }
 
     fn check_join(&self, at: &Context<'_>, request: &JoinGroupRequest) -> Result<(), GroupError> {
@@ -119,7 +119,7 @@ impl ConsumerGroup {
         &mut self,
         at: &Context<'_>,
         update: MemberUpdate<'_>,
-    ) -> Result<GroupStepResult<JoinGroupResponse>, GroupError> {
+    ) -> Result<GroupOutcome<JoinGroupResponse>, GroupError> {
         let subscribed = self.subscribe(at, &update)?;
         let mut records = subscribed.records;
         let mut member = update.after;
@@ -146,7 +146,7 @@ impl ConsumerGroup {
         };
         downgrade.rebalance = rebalance;
         let response = join_response(&member);
-        Ok(GroupStepResult { records, response, downgrade: Some(downgrade) })
+        Ok(GroupOutcome { records, response, downgrade: Some(downgrade) })
     }
 
     /// Handles a SyncGroup, with which a member fetches its assignment. Fails with
@@ -216,7 +216,7 @@ impl ConsumerGroup {
         &mut self,
         at: &Context<'_>,
         identities: &[MemberIdentity],
-    ) -> Result<GroupStepResult<Vec<MemberResponse>>, GroupError> {
+    ) -> Result<GroupOutcome<Vec<MemberResponse>>, GroupError> {
         let mut leaving = BTreeSet::new();
         let mut members = Vec::new();
         for identity in identities {
@@ -229,7 +229,7 @@ impl ConsumerGroup {
             leaving.extend(found);
         }
         let fenced = self.fence(at, &leaving)?;
-        Ok(GroupStepResult {
+        Ok(GroupOutcome {
             records: fenced.records,
             response: members,
             downgrade: fenced.downgrade,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::step::Context;
-use super::{ConsumerGroup, GroupError, GroupStepResult, records};
+use super::{ConsumerGroup, GroupError, GroupOutcome, records};
 use crate::group::any::AnyGroup;
 use crate::group::counts::Counts;
 use crate::group::membership::GroupMember;
@@ -16,14 +16,14 @@ impl ConsumerGroup {
         &mut self,
         at: &Context<'_>,
         ids: &BTreeSet<String>,
-    ) -> Result<GroupStepResult<()>, GroupError> {
+    ) -> Result<GroupOutcome<()>, GroupError> {
         if ids.is_empty() {
-            return Ok(GroupStepResult::only(()));
+            return Ok(GroupOutcome::only(()));
         }
         if self.becomes_classic_without(at, ids) {
             let records = self.tombstones();
             if let Some(downgrade) = self.downgraded(at, ids, None, &records) {
-                return Ok(GroupStepResult { records, response: (), downgrade: Some(downgrade) });
+                return Ok(GroupOutcome { records, response: (), downgrade: Some(downgrade) });
             }
         }
         let mut records = Vec::new();
@@ -42,7 +42,7 @@ impl ConsumerGroup {
         self.write_epoch(at, &after, true, &mut records);
         rules::check_batch(&records, at.config.batch_bytes_max)?;
         self.apply(&records);
-        Ok(GroupStepResult { records, response: (), downgrade: None })
+        Ok(GroupOutcome { records, response: (), downgrade: None })
     }
 
     /// Whether regular expressions are being resolved, which can make the next
@@ -60,10 +60,10 @@ impl ConsumerGroup {
     /// Fences all members whose timers have expired, with a single new group epoch. If none has
     /// expired, continues to resolve regular expressions. Members whose records do not fit into one
     /// batch stay due for the next call.
-    pub fn timer(&mut self, at: &Context<'_>) -> GroupStepResult<()> {
+    pub fn timer(&mut self, at: &Context<'_>) -> GroupOutcome<()> {
         let due = self.expired(at.now_ms, at.config.batch_bytes_max);
         if due.is_empty() {
-            return GroupStepResult {
+            return GroupOutcome {
                 records: self.resolve_turn(at),
                 response: (),
                 downgrade: None,
@@ -71,7 +71,7 @@ impl ConsumerGroup {
         }
         self.fence(at, &due.keys().cloned().collect()).unwrap_or_else(|_| {
             self.deadlines.retry(at.now_ms, &due);
-            GroupStepResult::only(())
+            GroupOutcome::only(())
         })
     }
 }

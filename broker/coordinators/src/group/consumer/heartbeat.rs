@@ -15,7 +15,7 @@ use super::reconcile::Goal;
 use super::resolving::Resolving;
 use super::step::Context;
 use super::target::Change;
-use super::{Client, ConsumerGroup, GroupError, GroupStepResult, check, records};
+use super::{Client, ConsumerGroup, GroupError, GroupOutcome, check, records};
 use crate::group::assignor::Partitions;
 use crate::group::deadlines::TimerKind;
 use crate::group::membership::GroupMember;
@@ -65,7 +65,7 @@ impl ConsumerGroup {
         client: &Client,
         request: &ConsumerGroupHeartbeatRequest,
         ids: &mut dyn FnMut() -> Uuid,
-    ) -> Result<GroupStepResult<ConsumerGroupHeartbeatResponse>, GroupError> {
+    ) -> Result<GroupOutcome<ConsumerGroupHeartbeatResponse>, GroupError> {
         if matches!(request.member_epoch, EPOCH_LEAVE | EPOCH_LEAVE_STATIC) {
             return self.leave(at, request);
         }
@@ -119,7 +119,7 @@ impl ConsumerGroup {
         self.renew_session(at.now_ms, &member.id, at.config.session_timeout_ms);
         self.deadlines.cancel(&member.id, TimerKind::Join);
         self.deadlines.cancel(&member.id, TimerKind::Sync);
-        Ok(GroupStepResult { records, response, downgrade: None })
+        Ok(GroupOutcome { records, response, downgrade: None })
     }
 
     /// Computes the records of an update: subscription, group epoch, target and current assignment.
@@ -237,7 +237,7 @@ impl ConsumerGroup {
         &mut self,
         at: &Context<'_>,
         request: &ConsumerGroupHeartbeatRequest,
-    ) -> Result<GroupStepResult<ConsumerGroupHeartbeatResponse>, GroupError> {
+    ) -> Result<GroupOutcome<ConsumerGroupHeartbeatResponse>, GroupError> {
         let member = self.identify(&request.member_id, request.instance_id.as_deref())?;
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(request.member_id.clone()),
@@ -248,11 +248,11 @@ impl ConsumerGroup {
             let away = after_static_leave(member);
             let records = vec![records::assignment(&self.id, &away.id, Some(&away))];
             self.apply(&records);
-            return Ok(GroupStepResult { records, response, downgrade: None });
+            return Ok(GroupOutcome { records, response, downgrade: None });
         }
         let gone = [member.id.clone()].into();
         let fenced = self.fence(at, &gone)?;
-        Ok(GroupStepResult { records: fenced.records, response, downgrade: fenced.downgrade })
+        Ok(GroupOutcome { records: fenced.records, response, downgrade: fenced.downgrade })
     }
 }
 

@@ -56,7 +56,7 @@ pub use config::{ConsumerGroupConfig, MigrationPolicy};
 pub(super) use member::{Member, MemberState};
 pub(super) use routing::refused;
 pub(super) use snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
-pub(super) use step::{Context, GroupStepResult};
+pub(super) use step::{Context, GroupOutcome};
 
 /// The topics that a regular expression matched when it was last resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 
 use super::kind::NODES_BYTES;
 use super::member::texts;
-use super::{ConsumerGroup, Context, Downgrade, GroupError, GroupStepResult, Member};
+use super::{ConsumerGroup, Context, Downgrade, GroupError, GroupOutcome, Member};
 use crate::group::any::AnyGroup;
 use crate::group::any::Client;
 use crate::group::classic::ClassicGroup;
@@ -149,7 +149,7 @@ impl Groups {
         now: Now<'_>,
         id: &str,
         out: &mut Output,
-        what: impl FnOnce(&mut ConsumerGroup, &Context<'_>) -> Result<GroupStepResult<R>, GroupError>,
+        what: impl FnOnce(&mut ConsumerGroup, &Context<'_>) -> Result<GroupOutcome<R>, GroupError>,
     ) -> Result<R, GroupError> {
         let Groups { config, groups, timers, .. } = self;
         let Some(Group::Consumer(group)) = groups.get_mut(id) else {
@@ -162,7 +162,7 @@ impl Groups {
         self.meter.resize(id, bytes, group.bytes());
         // A refused request can also set a timer.
         timers.follow(&group.id, group.next_deadline_ms());
-        let GroupStepResult { records, response, downgrade } = answer?;
+        let GroupOutcome { records, response, downgrade } = answer?;
         self.append(records, out);
         if let Some(downgrade) = downgrade {
             self.downgrade(now.now_ms, id.into(), downgrade, out);

@@ -19,7 +19,7 @@ pub struct Context<'a> {
 
 /// The result of a step. Unless `downgrade` is set, the group has already applied the records.
 #[derive(Clone, Debug, PartialEq)]
-pub struct GroupStepResult<R> {
+pub struct GroupOutcome<R> {
     /// Records to append, as one batch.
     pub records: Vec<GroupRecord>,
     /// The response to send once the records are durable.
@@ -29,9 +29,9 @@ pub struct GroupStepResult<R> {
     pub downgrade: Option<Downgrade>,
 }
 
-impl<R> GroupStepResult<R> {
+impl<R> GroupOutcome<R> {
     /// An answer with no records.
-    pub(crate) fn only(response: R) -> GroupStepResult<R> {
-        GroupStepResult { records: Vec::new(), response, downgrade: None }
+    pub(crate) fn only(response: R) -> GroupOutcome<R> {
+        GroupOutcome { records: Vec::new(), response, downgrade: None }
     }
 }

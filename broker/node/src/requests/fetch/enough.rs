@@ -21,7 +21,10 @@ impl Fetches {
     pub(super) fn summarize(&mut self, cx: &Context<'_>, key: FetchKey) -> PassSummary {
         let missed_logs = self.pending[key].find_missed_logs(cx);
         let pending = &self.pending[key];
-        let has_session = matches!(pending.session_mode, FetchSessionMode::Session(it) if self.sessions.get(it).is_some());
+        let has_session = match pending.session_mode {
+            FetchSessionMode::Session(session) => self.sessions.get(session).is_some(),
+            FetchSessionMode::Sessionless | FetchSessionMode::New { .. } => false,
+        };
         let is_enough = (pending.fetches.is_empty() && !has_session) || pending.is_enough();
         let awaits_bucket = self.awaits_bucket(pending);
         let mut entries = pending.fetches.iter().zip(&pending.results);

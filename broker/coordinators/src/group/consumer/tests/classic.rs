@@ -59,7 +59,7 @@ impl Fixture {
         let answer = self.step(|group, at, ids| {
             group.classic_join(at, &client(), 9, request, ids).unwrap_or_else(|refusal| {
                 refused = Err(refusal);
-                GroupStepResult::only(Default::default())
+                GroupOutcome::only(Default::default())
             })
         });
         refused.map(|()| (answer.response, answer.downgrade))

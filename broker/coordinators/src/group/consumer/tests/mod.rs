@@ -20,7 +20,7 @@ use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::step::Context;
-use super::{ConsumerGroup, ConsumerGroupConfig, GroupStepResult, routing};
+use super::{ConsumerGroup, ConsumerGroupConfig, GroupOutcome, routing};
 use crate::TopicsView;
 use crate::group::any::AnyGroup;
 use crate::group::membership::GroupMember;
@@ -65,8 +65,8 @@ impl Fixture {
             &mut ConsumerGroup,
             &Context<'_>,
             &mut dyn FnMut() -> Uuid,
-        ) -> GroupStepResult<R>,
-    ) -> GroupStepResult<R> {
+        ) -> GroupOutcome<R>,
+    ) -> GroupOutcome<R> {
         let at = Context { now_ms: self.now_ms, topics: &self.world, config: &self.config };
         let mut ids = || {
             self.ids += 1;
@@ -85,11 +85,11 @@ impl Fixture {
         &mut self,
         version: i16,
         request: &ConsumerGroupHeartbeatRequest,
-    ) -> GroupStepResult<ConsumerGroupHeartbeatResponse> {
+    ) -> GroupOutcome<ConsumerGroupHeartbeatResponse> {
         self.step(|group, at, ids| {
             ConsumerGroup::check_heartbeat(version, request, at.config)
                 .and_then(|()| group.heartbeat(at, &client(), request, ids))
-                .unwrap_or_else(|error| GroupStepResult::only(routing::refused(error)))
+                .unwrap_or_else(|error| GroupOutcome::only(routing::refused(error)))
         })
     }
 
