@@ -11,15 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::time::Duration;
 
+use ringlog_metrics::resources::{ExhaustedResource, ShortageDescription};
 use ringlog_metadata::cluster::availability::{PartitionList, Shortage};
 use ringlog_metadata::cluster::write_health::WriteHealth;
 use ringlog_metrics::Snapshot;
 use ringlog_metrics::offline::Cause;
 use ringlog_metrics::outcomes::{Failing, LATE, Symptom};
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_metrics::snapshot::{LogDirMetrics, shortages};
 use ringlog_metrics::status::{ControllerOutage, Findings, NewAddress, ProcessStatus};
-use ringlog_metrics::waits::{Wait, Waiting};
+use ringlog_metrics::waits::Waiting;
 use ringlog_partition::tier::replica::Problem;
 use serde_json::{Value, json};
 
@@ -416,7 +417,7 @@ const LONG_WAIT: Duration = Duration::from_secs(5);
 const FAILING_WAIT: Duration = Duration::from_secs(15);
 
 fn is_failing(survey: &BrokerSnapshot, waiting: &Waiting) -> bool {
-    let is_backpressure = matches!(waiting.reason, Wait::RecordMemory | Wait::RequestMemory)
+    let is_backpressure = matches!(waiting.reason, ExhaustedResource::RecordMemory | ExhaustedResource::RequestMemory)
         && survey.log_dirs().iter().any(|dir| dir.is_saturated);
     waiting.reason.is_fault_of_broker() && waiting.longest >= FAILING_WAIT && !is_backpressure
 }
@@ -431,14 +432,15 @@ fn long_waits(survey: &BrokerSnapshot) -> Vec<String> {
 
 /// One text for each reason whose longest wait passes the `test`.
 fn describe_waits(survey: &BrokerSnapshot, test: impl Fn(&Waiting) -> bool) -> Vec<String> {
-    let describe = |reason: Wait| {
+    let describe = |reason: ExhaustedResource| {
         let all = survey.snapshots.iter().flat_map(|shard| &shard.waits);
         let first = all.filter(|it| it.reason == reason).max_by_key(|it| it.longest)?;
         let seconds = first.longest.as_secs();
-        let advice = reason.advice();
-        test(first).then(|| format!("Requests of {} have waited {seconds} s. {advice}", first.who))
+        let ShortageDescription { name, remedy, .. } = reason.description();
+        let who = &first.who;
+        test(first).then(|| format!("Requests of {who} have waited {seconds} s for {name}. {remedy}"))
     };
-    Wait::ALL.into_iter().filter_map(describe).collect()
+    ExhaustedResource::AWAITED.into_iter().filter_map(describe).collect()
 }
 
 fn stalled_shares(survey: &BrokerSnapshot) -> Vec<String> {
@@ -740,10 +742,10 @@ mod tests {
     fn a_long_wait_is_a_problem_unless_a_tenant_can_cause_it_for_itself() {
         // The reason, the seconds, whether the broker is healthy, and whether the wait is named.
         let cases = [
-            (Wait::RecordMemory, 1, true, false),
-            (Wait::RecordMemory, 6, true, true),
-            (Wait::RecordMemory, 20, false, true),
-            (Wait::Check, 20, true, true),
+            (ExhaustedResource::RecordMemory, 1, true, false),
+            (ExhaustedResource::RecordMemory, 6, true, true),
+            (ExhaustedResource::RecordMemory, 20, false, true),
+            (ExhaustedResource::CodecThread, 20, true, true),
         ];
         for (reason, seconds, is_good, is_named) in cases {
             let longest = Duration::from_secs(seconds);

@@ -32,6 +32,7 @@ mod delta_queue;
 pub mod describe;
 pub mod download;
 mod error;
+pub mod fair_share;
 pub mod features;
 pub mod fold;
 pub mod format;

@@ -42,6 +42,7 @@ pub mod refusals;
 pub mod registry;
 pub mod replication;
 pub mod report;
+pub mod resources;
 pub mod share_state;
 pub mod shares;
 pub mod snapshot;

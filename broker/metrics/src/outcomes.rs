@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::ErrorCode;
+
+use crate::resources::ExhaustedResource;
 use ringlog_wire::api::{self, Api};
 
-use crate::refusals::ExhaustedResource;
 
 /// A request is late once it has waited this much longer than it asked for. Shards look once a
 /// second, so they also see the requests of a client that gives up after 5 s.

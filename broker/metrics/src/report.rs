@@ -13,13 +13,13 @@ use ringlog_wire::api;
 use ringlog_wire::error::ErrorCode;
 
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
+use crate::resources::ExhaustedResource;
 use crate::counters::{ApiCounters, DiskCounters, TopicCounters};
 use crate::log_dirs;
-use crate::refusals::{ExhaustedResource, Fault};
+use crate::refusals::{Fault};
 use crate::snapshot::{PartitionMetrics, ShardMetrics, shortages};
 use crate::status::{ControllerStatus, Findings, ProcessStatus};
 use crate::text::{Kind, Row, Text};
-use crate::waits::Wait;
 
 /// The most topics that get their own series, in order of name. The remaining topics are summed
 /// under [`OTHER`].
@@ -118,7 +118,7 @@ fn refusals(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
     let help = "Rights that this node's broker and controller have refused to clients.";
     let count = snapshots.iter().map(|shard| shard.refusals).sum::<u64>() + of_controller;
     text.counter("ringlog_authorization_refusals_total", help, count);
-    let all = ExhaustedResource::ALL
+    let all = ExhaustedResource::REFUSING
         .iter()
         .flat_map(|resource| [(*resource, Fault::Broker), (*resource, Fault::Client)]);
     let mut counts = BTreeMap::from_iter(all.map(|kind| (kind, 0)));
@@ -692,18 +692,18 @@ fn shard_copies(text: &mut Text, shards: &[Shard<'_>]) {
 
 fn waits(text: &mut Text, snapshots: &[Snapshot]) {
     let all = snapshots.iter().flat_map(|shard| &shard.waits);
-    let with = |reason: Wait| all.clone().filter(move |it| it.reason == reason);
+    let with = |reason: ExhaustedResource| all.clone().filter(move |it| it.reason == reason);
     let help = "Connections and partitions whose requests wait for a resource, by reason.";
     text.family("ringlog_waiting", Kind::Gauge, help);
-    for reason in Wait::ALL {
+    for reason in ExhaustedResource::AWAITED {
         let count: u64 = with(reason).map(|it| it.count as u64).sum();
-        text.sample(&[("reason", reason.name())], count);
+        text.sample(&[("reason", reason.description().label)], count);
     }
     let help = "The longest current wait for a resource, by reason.";
     text.family("ringlog_waiting_seconds", Kind::Gauge, help);
-    for reason in Wait::ALL {
+    for reason in ExhaustedResource::AWAITED {
         let longest = with(reason).map(|it| it.longest).max().unwrap_or_default();
-        text.sample(&[("reason", reason.name())], longest.as_secs_f64());
+        text.sample(&[("reason", reason.description().label)], longest.as_secs_f64());
     }
 }
 

@@ -1,4 +1,4 @@
-//! The reasons for which a request waits for a resource, as `/health` and `/metrics` name them.
+//! The lines in which requests wait for a resource, and what `/health` and `/metrics` say of them.
 //!
 //! Waiting is safe, and a retriable error is not: a producer without idempotence would send the
 //! refused batch again after later ones, and one with `acks=0` would lose it. So a passing shortage
@@ -13,107 +13,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::access::Principal;
 
-/// What a request waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Wait {
-    /// Memory for the rest of the request.
-    RequestMemory,
-    /// The end of another request that is too large for the memory for requests or calls.
-    OversizedRequest,
-    /// Memory for records, which the disk frees by writing.
-    RecordMemory,
-    /// Memory for calls to coordinators and long-running handlers.
-    CallMemory,
-    /// Memory for the records of a fetch.
-    FetchMemory,
-    /// The earlier batches of the same topic.
-    Topic,
-    /// A helper thread that decompresses or compresses a batch.
-    Check,
-    /// The sealing of the partition's full segments.
-    Roll,
-    /// The partition's log, which is being opened or is changing its directory.
-    Log,
-}
-
-impl Wait {
-    /// Every reason.
-    pub const ALL: [Wait; 9] = [
-        Wait::RequestMemory,
-        Wait::OversizedRequest,
-        Wait::RecordMemory,
-        Wait::CallMemory,
-        Wait::FetchMemory,
-        Wait::Topic,
-        Wait::Check,
-        Wait::Roll,
-        Wait::Log,
-    ];
-
-    /// The label in the metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Wait::RequestMemory => "request_memory",
-            Wait::OversizedRequest => "oversized_request",
-            Wait::RecordMemory => "record_memory",
-            Wait::CallMemory => "call_memory",
-            Wait::FetchMemory => "fetch_memory",
-            Wait::Topic => "topic",
-            Wait::Check => "check",
-            Wait::Roll => "roll",
-            Wait::Log => "log",
-        }
-    }
-
-    /// Whether a long wait means that the broker is unhealthy. A tenant can cause the other waits
-    /// for itself, while everybody else is served.
-    pub fn is_fault_of_broker(self) -> bool {
-        match self {
-            Wait::RequestMemory | Wait::RecordMemory | Wait::CallMemory | Wait::Log => true,
-            Wait::OversizedRequest | Wait::FetchMemory | Wait::Topic | Wait::Check | Wait::Roll => {
-                false
-            }
-        }
-    }
-
-    /// The cause, and what an operator can do.
-    pub fn advice(self) -> &'static str {
-        match self {
-            Wait::RequestMemory => {
-                "Other requests fill the memory for requests. Raise --memory, or limit their \
-                 senders with max.connections.per.ip."
-            }
-            Wait::OversizedRequest => {
-                "A shard handles only one very large request at a time. Raise --memory, or run \
-                 fewer shards."
-            }
-            Wait::RecordMemory => {
-                "The memory is full of records that are not written yet. Check whether the disk \
-                 is slow or hangs."
-            }
-            Wait::CallMemory => {
-                "Unanswered requests to coordinators and administrative requests fill their \
-                 memory. Check the replicas of the internal topics, or raise --memory."
-            }
-            Wait::FetchMemory => {
-                "The memory is full of records that slow consumers have not read. Raise --memory."
-            }
-            Wait::Topic => "Earlier batches for the same topic are still waiting.",
-            Wait::Check => {
-                "The batches take long to decompress or compress. Set the topic's \
-                 compression.type to producer, or lower its compression level."
-            }
-            Wait::Roll => {
-                "The partition begins segments faster than the disk completes them. Raise the \
-                 topic's segment.bytes or segment.ms."
-            }
-            Wait::Log => {
-                "The partition's log is being opened or moved. Check whether the disk is slow or \
-                 hangs."
-            }
-        }
-    }
-}
+use crate::resources::ExhaustedResource;
 
 /// A principal at an address. Scarce resources are shared fairly among these.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -207,7 +107,7 @@ impl<C: Copy + PartialEq> Line<C> {
     }
 
     /// The line's entry in a list of waits, unless it is empty.
-    pub fn describe(&self, now: Instant, reason: Wait) -> Option<Waiting> {
+    pub fn describe(&self, now: Instant, reason: ExhaustedResource) -> Option<Waiting> {
         let who = self.turns.front()?.0.to_string();
         Some(Waiting { reason, count: self.len(), longest: self.longest(now), who })
     }
@@ -217,7 +117,7 @@ impl<C: Copy + PartialEq> Line<C> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
     /// The reason.
-    pub reason: Wait,
+    pub reason: ExhaustedResource,
     /// How many connections or partitions wait.
     pub count: usize,
     /// For how long the first of them has waited.
@@ -229,7 +129,7 @@ pub struct Waiting {
 /// Adds one connection or partition to the `list`, which has one entry for each reason.
 pub fn tally(
     list: &mut Vec<Waiting>,
-    reason: Wait,
+    reason: ExhaustedResource,
     waited: Duration,
     who: impl FnOnce() -> String,
 ) {

@@ -14,10 +14,11 @@
 //!
 //! A broker's shards and the controller listener apply these rules alike.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ringlog_metrics::waits::{Client, Line, Wait, Waiting};
+use ringlog_metadata::fair_share::FairShare;
+use ringlog_metrics::resources::ExhaustedResource;
+use ringlog_metrics::waits::{Client, Line, Waiting};
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, Core};
 use rustc_hash::FxHashMap;
@@ -50,9 +51,7 @@ pub struct Input {
     /// The number of requests whose records have a separate receive chunk.
     pub landings: usize,
     /// Bytes reserved for resumed connections to complete their requests.
-    reserved: usize,
-    /// The number of those connections, for each client that has any.
-    resumed: BTreeMap<Client, usize>,
+    reserved: FairShare<Client>,
 }
 
 type Sessions = FxHashMap<ConnId, Session<Slice>>;
@@ -65,7 +64,7 @@ fn is_oversized(session: &Session<Slice>, budget: usize) -> bool {
 impl Input {
     /// Whether any connection has memory reserved to complete its request.
     pub fn has_reservations(&self) -> bool {
-        self.reserved > 0 || self.oversized.is_some()
+        self.reserved.total() > 0 || self.oversized.is_some()
     }
 
     /// The bytes that count against the budget.
@@ -106,8 +105,8 @@ impl Input {
 
     /// The connections that wait, for `/health` and `/metrics`.
     pub fn waits(&self, now: Instant) -> impl Iterator<Item = Waiting> {
-        let ordinary = self.waiting.describe(now, Wait::RequestMemory);
-        ordinary.into_iter().chain(self.waiting_oversized.describe(now, Wait::OversizedRequest))
+        let ordinary = self.waiting.describe(now, ExhaustedResource::RequestMemory);
+        ordinary.into_iter().chain(self.waiting_oversized.describe(now, ExhaustedResource::OversizedRequest))
     }
 
     /// Releases the memory that was reserved for a request that has been handled.
@@ -118,12 +117,7 @@ impl Input {
 
     fn end_turn(&mut self, conn: ConnId, session: &Session<Slice>) {
         self.oversized.take_if(|it| *it == conn);
-        self.reserved -= session.reserved;
-        if session.reserved > 0
-            && let Some((client, count @ 2..)) = self.resumed.remove_entry(&session.client())
-        {
-            self.resumed.insert(client, count - 1);
-        }
+        self.reserved.remove(&session.client(), session.reserved);
     }
 
     /// Releases the input accounting of a closed connection.
@@ -163,22 +157,22 @@ impl Input {
             return Some(conn);
         }
         // A client without a resumed connection goes first.
-        let is_first = self.waiting.prefer(|client| !self.resumed.contains_key(client));
+        let is_first = self.waiting.prefer(|client| self.reserved.held_by(client) == 0);
         let conn = self.waiting.front()?;
         let missing = sessions.get(&conn).map_or(0, Session::missing_bytes);
+        let reserved = self.reserved.total();
         let has_room = if is_first {
-            self.reserved + missing <= 3 * budget
+            reserved + missing <= 3 * budget
         } else {
-            self.held(sessions, stashed) + self.reserved + missing <= 2 * budget
+            self.held(sessions, stashed) + reserved + missing <= 2 * budget
         };
-        if self.reserved > 0 && !has_room {
+        if reserved > 0 && !has_room {
             return None;
         }
         if let Some(session) = sessions.get_mut(&conn) {
             // At least 1, because a nonzero value marks a connection that has waited.
             session.reserved = missing.max(1);
-            self.reserved += session.reserved;
-            *self.resumed.entry(session.client()).or_default() += 1;
+            self.reserved.add(&session.client(), session.reserved);
         }
         self.waiting.pop(now)
     }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use ringlog_api::EncodedResponse;
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::Principal;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::waits::Client;
 use ringlog_shard::buf::Landing;
 use ringlog_wire::Uuid;
@@ -67,33 +68,24 @@ enum Slot<S> {
     },
 }
 
-/// What a complete request can lack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Need {
-    /// Memory for produced records, and time to decompress them.
-    Records,
-    /// Memory for a call to coordinators or to a long-running handler.
-    Call,
-    /// The same for a long request.
-    LongCall,
-    /// The end of this topic's congestion.
-    Topic(Uuid),
-}
-
 /// Why a connection's next request is not looked at yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stall {
     /// The limit on requests in flight or on queued replies is reached, or a request with
     /// a possibly large reply, such as a fetch, is unanswered.
     Replies,
     /// The request needs something that is scarce; see `node::clients::waiting`.
-    Need(Need),
+    Resource(ExhaustedResource),
+    /// The request has records for this congested topic.
+    Topic(Uuid),
     /// The shard's memory for unfinished requests is used up.
     Input,
     /// The connection waits for its next share; see [`crate::fair`].
     Turn,
     /// The shard has begun enough costly requests for now; see `node::clients::pacing`.
-    Pace,
+    TurnBudget,
+    /// The client has a very costly request that is not answered yet.
+    HeavyRequest,
     /// The client is over a quota; see `node::clients::throttles`.
     Throttle,
     /// A new connection waits for `max.connection.creation.rate`. It receives nothing, and its TLS

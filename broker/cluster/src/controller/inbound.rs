@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api as api;
 use ringlog_api::Request;
 use ringlog_config::tls::ListenerTls;
@@ -17,7 +18,7 @@ use ringlog_config::{Config, ListenerId};
 use ringlog_metadata::Image;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault, Refusals};
+use ringlog_metrics::refusals::{Fault, Refusals};
 use ringlog_net::fair::Rotation;
 use ringlog_net::input::INPUT_SMALL;
 use ringlog_net::session::Session;

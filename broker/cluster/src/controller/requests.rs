@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::controller::{Call, ControllerOutcome};
 use ringlog_api::guard::{Audit, Policy};
 use ringlog_api::right::{Right, Screened};
@@ -14,7 +15,6 @@ use ringlog_metadata::access::{Authorizer, Principal};
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::{Image, Position};
 use ringlog_metrics::outcomes::may_be_fixed_limit;
-use ringlog_metrics::refusals::ExhaustedResource;
 use ringlog_net::link::Link;
 use ringlog_shard::ConnId;
 use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};

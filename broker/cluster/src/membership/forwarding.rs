@@ -90,7 +90,7 @@ impl Forwarding {
         request: Forward,
         is_remote: bool,
     ) {
-        if !self.queue.has_room(&request.wrapped.principal) {
+        if !self.queue.has_room(&request.wrapped.principal, request.wrapped.bytes) {
             return answer(shards, request, Err(Failure::Backlog));
         }
         let principal = request.wrapped.principal.clone();

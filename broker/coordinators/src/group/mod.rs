@@ -81,7 +81,7 @@ use crate::memory::{Claim, Memory, Meter};
 use crate::{Ticket, TopicsView};
 
 /// The most timers that one call of [`Groups::timer`] handles. The rest stay due for the next call.
-const TIMERS_PER_TURN: usize = 1_000;
+const TIMERS_PER_CALL: usize = 1_000;
 
 /// The time of an event, and the topics at that time.
 #[derive(Clone, Copy)]
@@ -236,7 +236,7 @@ impl Groups {
         let mut out = Output::default();
         let mut bytes = 0;
         let mut counted = 0;
-        for _ in 0..TIMERS_PER_TURN {
+        for _ in 0..TIMERS_PER_CALL {
             // Half a batch is left for what one timer may write.
             bytes += out.records[counted..].iter().map(records::bytes).sum::<usize>();
             counted = out.records.len();

@@ -4,26 +4,17 @@
 //! Invariants:
 //! - The queue is served in rounds, and a round has at most one request of each principal. The
 //!   requests of one principal keep their order, and nothing overtakes the first request.
-//! - A principal gets more room only while it uses less than is free. So one principal can take
-//!   half of the room, a second one half of the rest, and so on.
+//! - A principal gets no more memory than its [`FairShare`].
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::access::Principal;
+use crate::fair_share::FairShare;
 
-/// The most requests that may be in progress.
-const REQUESTS_MAX: usize = 8192;
 /// The bytes of requests and responses at which all new requests are refused.
 const BYTES_MAX: usize = 64 << 20;
-
-/// What one principal uses, or all together.
-#[derive(Clone, Copy, Debug, Default)]
-struct Share {
-    requests: usize,
-    bytes: usize,
-    /// The latest round that has been given to a request.
-    round: u64,
-}
+/// Each request counts with this many bytes more, so that one principal can have about 4,000.
+const REQUEST_BYTES: usize = 12 << 10;
 
 /// A queue of requests. A request counts against its principal from [`FairQueue::push`] until
 /// [`FairQueue::release`], which may be later than its removal from the queue.
@@ -31,54 +22,47 @@ struct Share {
 pub struct FairQueue<T> {
     /// The requests with their rounds, in ascending order of rounds.
     queue: VecDeque<(u64, T)>,
-    shares: BTreeMap<Principal, Share>,
-    total: Share,
+    memory: FairShare<Principal>,
+    /// The latest round of each principal that holds memory.
+    rounds: BTreeMap<Principal, u64>,
+    latest_round: u64,
 }
 
 impl<T> Default for FairQueue<T> {
     fn default() -> Self {
-        FairQueue { queue: VecDeque::new(), shares: BTreeMap::new(), total: Share::default() }
+        let memory = FairShare::default();
+        FairQueue { queue: VecDeque::new(), memory, rounds: BTreeMap::new(), latest_round: 0 }
     }
 }
 
 impl<T> FairQueue<T> {
-    /// Whether `principal` may add a request.
-    pub fn has_room(&self, principal: &Principal) -> bool {
-        let own = self.shares.get(principal).copied().unwrap_or_default();
-        own.requests + self.total.requests < REQUESTS_MAX
-            && own.bytes + self.total.bytes < BYTES_MAX
+    /// Whether `principal` may add a request that holds `bytes` of memory.
+    pub fn has_room(&self, principal: &Principal, bytes: usize) -> bool {
+        REQUEST_BYTES + bytes <= self.memory.available_to(principal, BYTES_MAX)
     }
 
     /// Adds a request that holds `bytes` of memory, in its principal's next round. The caller has
     /// asked [`FairQueue::has_room`].
     pub fn push(&mut self, principal: Principal, bytes: usize, request: T) {
-        let current = self.queue.front().map_or(self.total.round, |(round, _)| *round);
-        let own = self.shares.entry(principal).or_default();
-        let round = own.round.max(current) + 1;
-        for share in [own, &mut self.total] {
-            share.requests += 1;
-            share.bytes += bytes;
-            share.round = share.round.max(round);
-        }
-        let at = self.queue.partition_point(|(other, _)| *other <= round);
-        self.queue.insert(at, (round, request));
+        self.memory.add(&principal, REQUEST_BYTES + bytes);
+        let current = self.queue.front().map_or(self.latest_round, |(round, _)| *round);
+        let round = self.rounds.entry(principal).or_default();
+        *round = current.max(*round) + 1;
+        self.latest_round = self.latest_round.max(*round);
+        let at = self.queue.partition_point(|(other, _)| other <= round);
+        self.queue.insert(at, (*round, request));
     }
 
     /// Notes that a request of `principal`, which is not released yet, holds `bytes` more.
     pub fn grow(&mut self, principal: &Principal, bytes: usize) {
-        self.shares.get_mut(principal).expect("it has a request").bytes += bytes;
-        self.total.bytes += bytes;
+        self.memory.add(principal, bytes);
     }
 
     /// Frees the room of an answered request, which has held `bytes` in all.
     pub fn release(&mut self, principal: &Principal, bytes: usize) {
-        let own = self.shares.get_mut(principal).expect("it has a request");
-        for share in [&mut *own, &mut self.total] {
-            share.requests -= 1;
-            share.bytes -= bytes;
-        }
-        if own.requests == 0 {
-            self.shares.remove(principal);
+        self.memory.remove(principal, REQUEST_BYTES + bytes);
+        if self.memory.held_by(principal) == 0 {
+            self.rounds.remove(principal);
         }
     }
 
@@ -121,7 +105,7 @@ mod tests {
         push(&mut queue, &["e1", "e2", "e3", "e4", "a1", "a2", "b1"]);
         let order = [(); 7].map(|()| serve(&mut queue));
         assert_eq!(order, ["e1", "e2", "a1", "b1", "e3", "a2", "e4"]);
-        assert!(queue.shares.is_empty());
+        assert!(queue.rounds.is_empty());
     }
 
     #[test]
@@ -141,16 +125,16 @@ mod tests {
     fn one_principal_leaves_room_for_others() {
         let eve = Principal::user("eve");
         let admin = Principal::user("admin");
-        for (bytes, admitted) in [(1, 4096), (15 << 20, 3)] {
+        for (bytes, admitted) in [(1, 4368), (15 << 20, 3)] {
             let mut queue = FairQueue::default();
-            while queue.has_room(&eve) {
+            while queue.has_room(&eve, bytes) {
                 queue.push(eve.clone(), bytes, ());
             }
-            assert_eq!((queue.iter().len(), queue.has_room(&admin)), (admitted, true));
+            assert_eq!((queue.iter().len(), queue.has_room(&admin, 1 << 20)), (admitted, true));
             queue.release(&eve, bytes);
-            assert!(queue.has_room(&eve));
+            assert!(queue.has_room(&eve, bytes));
             queue.grow(&eve, BYTES_MAX / 2);
-            assert!(!queue.has_room(&eve));
+            assert!(!queue.has_room(&eve, bytes));
         }
     }
 }

@@ -6,12 +6,13 @@
 //! Stalled connections resume in order. A connection that has used up its share of a turn
 //! ([`ringlog_net::fair`]) waits until the others have had their shares.
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::fetch::Grant;
 use ringlog_api::table::{ListenerKind, Row};
 use ringlog_api::{EncodedResponse, Request, table};
 use ringlog_metrics::Refused;
 use ringlog_metrics::outcomes::may_be_fixed_limit;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_net::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
@@ -22,6 +23,7 @@ use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 use crate::clients::output::OUTPUT_SMALL;
 use crate::clients::{Clients, input, output, pacing, waiting};
 use crate::components::Components;
+use crate::context::turn_budget::Task;
 use crate::context::Context;
 use crate::context::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
 use crate::replication::links::windows_bytes_max;
@@ -208,13 +210,17 @@ impl Clients {
         frame_bytes: usize,
     ) -> Frame {
         let conn = request.conn;
-        if pacing::applies(row, frame_bytes)
-            && let Err(why) = self.pacing.begin(row, request)
-        {
-            if why.is_too_large() {
-                cx.report_too_large(&why);
+        if pacing::applies(row, frame_bytes) {
+            match pacing::charge(cx.turn, row, request) {
+                Ok(false) => {}
+                Ok(true) => self.heavy.begin(self.sessions[&conn].client(), request),
+                Err(why) => {
+                    if why.is_too_large() {
+                        cx.report_too_large(&why);
+                    }
+                    return self.reject_frame(cx, conn, &why.to_string());
+                }
             }
-            return self.reject_frame(cx, conn, &why.to_string());
         }
         let (landed, landed_bytes) = self.take_landed(cx, conn).unzip();
         // A body that has landed is not in the frame, so it replaces the frame's body.
@@ -296,11 +302,18 @@ impl Clients {
             return Err(Stall::Turn);
         }
         let Some(row) = row else { return Ok(()) };
-        if let Some(need) = self.lines.unmet_need(cx, components, conn, session, row, frame) {
-            return Err(Stall::Need(need));
+        if let Some(need) = waiting::need_of(cx, session, row, frame)
+            && self.lines.must_wait(cx, components, conn, need)
+        {
+            return Err(need);
         }
-        if pacing::applies(row, bytes) && !self.pacing.admit(conn, session.peer.ip(), bytes) {
-            return Err(Stall::Pace);
+        if pacing::applies(row, bytes) {
+            if self.heavy.hold(conn, session, bytes) {
+                return Err(Stall::HeavyRequest);
+            }
+            if self.lines.must_wait(cx, components, conn, Stall::TurnBudget) {
+                return Err(Stall::TurnBudget);
+            }
         }
         Ok(())
     }
@@ -312,12 +325,12 @@ impl Clients {
             cx.core.pause(conn);
             match why {
                 Stall::Replies
-                | Stall::Pace
+                | Stall::HeavyRequest
                 | Stall::Throttle
                 | Stall::Admission
                 | Stall::Start => {}
-                Stall::Need(need) => {
-                    let line = self.lines.by_need.entry(need).or_default();
+                Stall::Resource(_) | Stall::Topic(_) | Stall::TurnBudget => {
+                    let line = self.lines.by_cause.entry(why).or_default();
                     line.push(cx.core.now(), session.client(), conn);
                 }
                 Stall::Turn => self.rotation.push(conn),
@@ -357,23 +370,20 @@ impl Clients {
             let (frames, bytes) = usage.unwrap_or_default();
             self.rotation.spend(frames, bytes);
         }
-        while let Some(conn) = self.pacing.resume() {
-            self.unstall(cx, components, conn);
-        }
         self.turn += 1;
     }
 
     /// Gives each waiting connection a turn, as long as what it needs is there.
     pub fn resume_lines(&mut self, cx: &mut Context<'_>, components: &mut Components) {
-        if self.lines.by_need.is_empty() || cx.metadata.stopping {
+        if self.lines.by_cause.is_empty() || cx.metadata.stopping {
             return;
         }
-        for need in Vec::from_iter(self.lines.by_need.keys().copied()) {
-            for _ in 0..self.lines.by_need[&need].len() {
+        for need in Vec::from_iter(self.lines.by_cause.keys().copied()) {
+            for _ in 0..self.lines.by_cause[&need].len() {
                 if !waiting::is_available(cx, components, need) {
                     break;
                 }
-                let line = self.lines.by_need.get_mut(&need).expect("the need is listed");
+                let line = self.lines.by_cause.get_mut(&need).expect("the need is listed");
                 let conn = line.pop(cx.core.now()).expect("the line is not empty");
                 self.lines.resumed = Some(conn);
                 self.unstall(cx, components, conn);
@@ -382,7 +392,7 @@ impl Clients {
             }
         }
         self.lines.resumed = None;
-        self.lines.by_need.retain(|_, line| !line.is_empty());
+        self.lines.by_cause.retain(|_, line| !line.is_empty());
     }
 
     /// Called when all queued output of `conn` has been sent. Returns whether a request of the
@@ -426,7 +436,13 @@ impl Clients {
         let encoded = reply.as_ref().map_or(0, |reply| reply.bytes.len());
         let unsent = output::unsent(cx, conn, session);
         session.encoded.add(encoded, unsent);
-        self.pacing.answered(conn, sequence, session.peer.ip(), encoded);
+        // Responses alone never use a turn up, or those to producers could stop all paced requests.
+        if cx.turn.has_spent(Task::Requests) {
+            cx.turn.spend(Task::Requests, encoded);
+        }
+        for waiting in self.heavy.end(conn, session, sequence) {
+            self.rotation.push(waiting);
+        }
         let started = session.answer(sequence, reply);
         if !errors.is_empty() {
             report_limit(cx, session, started.key, &errors);

@@ -1,6 +1,6 @@
 //! Applies the [budget for unfinished requests](ringlog_net::input) to a shard's connections.
 
-use ringlog_metrics::refusals::ExhaustedResource;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_net::input::INPUT_SMALL;
 use ringlog_net::session::{Session, Stall};
 use ringlog_shard::ConnId;

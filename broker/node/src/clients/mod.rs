@@ -17,11 +17,12 @@ mod waiting;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_config::{Config, ListenerId};
 use ringlog_ids::ShardId;
 use ringlog_metadata::access::Principal;
 use ringlog_metrics::Refused;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_metrics::snapshot::ConnectionMetrics;
 use ringlog_metrics::waits::Waiting;
 use ringlog_net::fair::Rotation;
@@ -35,7 +36,7 @@ use self::census::Census;
 use self::logins::Logins;
 use self::observer::Observer;
 use self::output::Output;
-use self::pacing::Pacing;
+use self::pacing::HeavyRequests;
 use self::throttles::Throttles;
 use self::waiting::Lines;
 use crate::components::Components;
@@ -52,7 +53,7 @@ pub struct Clients {
     turn: u64,
     input: Input,
     logins: Logins,
-    pacing: Pacing,
+    heavy: HeavyRequests,
     census: Census,
     output: Output,
     /// Measures what the clients get.
@@ -229,7 +230,9 @@ impl Clients {
 
     /// Once a tick: closes connections that are idle, or that hold memory which others need.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        self.pacing.tick();
+        for conn in self.heavy.end_all() {
+            self.rotation.push(conn);
+        }
         self.close_overdue_logins(cx);
         self.review_output(cx);
         self.close_idle_connections(cx);
@@ -241,7 +244,7 @@ impl Clients {
 
     /// Whether a connection waits for something that sends no signal when it becomes free.
     pub fn has_lines(&self) -> bool {
-        !self.lines.by_need.is_empty()
+        !self.lines.by_cause.is_empty()
     }
 
     /// What the connections wait for.
@@ -252,7 +255,7 @@ impl Clients {
 
     /// Whether a connection has requests for the next turn.
     pub fn has_backlog(&self) -> bool {
-        !self.rotation.is_empty() || self.pacing.has_backlog()
+        !self.rotation.is_empty()
     }
 
     /// Once a tick: reports the requests that fail or are late.
@@ -268,12 +271,9 @@ impl Clients {
 
     /// How many connections are held back by backpressure.
     pub fn stalled_count(&self) -> usize {
+        use Stall::{Admission, HeavyRequest, Throttle, Turn, TurnBudget};
         let stalls = self.sessions.values().filter_map(|session| session.stalled);
-        stalls
-            .filter(|why| {
-                !matches!(why, Stall::Turn | Stall::Pace | Stall::Throttle | Stall::Admission)
-            })
-            .count()
+        stalls.filter(|it| !matches!(it, Turn | TurnBudget | HeavyRequest | Throttle | Admission)).count()
     }
 
     /// How many requests wait for their replies.

@@ -4,9 +4,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Instant;
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metrics::outcomes::{Failing, LATE, Symptom, Watched};
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_net::session::Started;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{fetch, produce};

@@ -8,11 +8,11 @@
 //! [`OUTPUT_SMALL`], the connections exceed the budget by at most 1/32 of the shard's memory.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ringlog_metrics::refusals::ExhaustedResource;
+use ringlog_metadata::fair_share::FairShare;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_net::session::Session;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
@@ -132,16 +132,16 @@ impl Clients {
         let mut large: Vec<_> = all.filter(|(.., bytes)| *bytes > OUTPUT_SMALL).collect();
         large.sort_by_key(|(.., bytes)| Reverse(*bytes));
         let counted = large.get(1..)?;
-        let mut by_client = BTreeMap::<_, usize>::new();
+        let mut share = FairShare::default();
         for (_, it, bytes) in counted {
-            *by_client.entry((&it.principal, it.peer.ip())).or_default() += bytes;
+            share.add(&it.client(), *bytes);
         }
-        if by_client.values().sum::<usize>() <= cx.account.limit(Use::Responses) {
+        if share.total() <= cx.account.limit(Use::Responses) {
             return None;
         }
         let worst = counted.iter().max_by_key(|(_, it, _)| {
             let stuck_ticks = it.output_seen.stuck_ticks;
-            (by_client[&(&it.principal, it.peer.ip())], stuck_ticks, it.active_ms)
+            (share.held_by(&it.client()), stuck_ticks, it.active_ms)
         });
         worst.map(|(conn, ..)| *conn)
     }

@@ -1,4 +1,4 @@
-//! Holds a complete request on its connection until it has what it [needs](Need).
+//! Holds a complete request on its connection until it has the memory and the time that it needs.
 //!
 //! Invariant: there is one [`Line`] for each need, and no request with that need passes it. So
 //! small requests cannot starve a large one.
@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::table::Row;
-use ringlog_metrics::waits::{Line, Wait, Waiting};
-use ringlog_net::session::{Need, Session};
+use ringlog_metrics::waits::{Line, Waiting};
+use ringlog_net::session::{Session, Stall};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
 use ringlog_wire::api::{add_partitions_to_txn, join_group, metadata, write_txn_markers};
 
 use crate::components::Components;
+use crate::context::turn_budget::Task;
 use crate::context::Context;
 use crate::memory::account::Use;
 use crate::requests::long_requests;
@@ -26,7 +28,7 @@ const CALL_BYTES_SMALL: usize = 1 << 10;
 #[derive(Default)]
 pub struct Lines {
     /// No line in here is empty.
-    pub by_need: BTreeMap<Need, Line<ConnId>>,
+    pub by_cause: BTreeMap<Stall, Line<ConnId>>,
     /// The connection that is having its turn.
     pub resumed: Option<ConnId>,
 }
@@ -43,57 +45,63 @@ fn completes_calls(row: &Row) -> bool {
     [add_partitions_to_txn::API.key, write_txn_markers::API.key].contains(&row.api.key)
 }
 
-/// Whether the next request with this `need` can begin.
-pub fn is_available(cx: &mut Context<'_>, components: &Components, need: Need) -> bool {
+/// The memory that the request in `frame` needs, or the congested topic that it has to wait for.
+pub fn need_of(cx: &mut Context<'_>, session: &Session<Slice>, row: &Row, frame: &[u8]) -> Option<Stall> {
+    let resource = if row.waits_for_memory() {
+        if cx.shared.pressure.congestion.exists()
+            && let Some(id) = congested_topic(cx, frame, session.landed_body())
+        {
+            return Some(Stall::Topic(id));
+        }
+        ExhaustedResource::RecordMemory
+    } else if row.reads_records()
+        || row.is_link()
+        || completes_calls(row)
+        || (is_modest(row, frame) && session.inflight() == 0)
+    {
+        return None;
+    } else if row.is_long_at(frame.len()) {
+        ExhaustedResource::OversizedRequest
+    } else {
+        ExhaustedResource::CallMemory
+    };
+    Some(Stall::Resource(resource))
+}
+
+/// Whether the next request in the line for `need` can begin.
+pub fn is_available(cx: &mut Context<'_>, components: &Components, need: Stall) -> bool {
+    use ExhaustedResource::{CallMemory, OversizedRequest, RecordMemory};
     match need {
-        Need::Records => components.produces.admits(cx, CHUNK_BYTES_MAX),
-        Need::Call => cx.account.has_room(Use::Calls, 0),
-        Need::LongCall => long_requests::has_room(cx),
-        Need::Topic(topic) => cx.shared.pressure.congestion.first_of([topic]).is_none(),
+        Stall::Resource(RecordMemory) => components.produces.admits(cx, CHUNK_BYTES_MAX),
+        Stall::Resource(CallMemory) => cx.account.has_room(Use::Calls, 0),
+        Stall::Resource(OversizedRequest) => long_requests::has_room(cx),
+        Stall::Topic(topic) => cx.shared.pressure.congestion.first_of([topic]).is_none(),
+        Stall::TurnBudget => cx.turn.has_time(Task::Requests),
+        _ => unreachable!("{need:?} has no line"),
     }
 }
 
 impl Lines {
-    /// What the request in `frame` has to wait for, if anything.
-    pub(super) fn unmet_need(
+    /// Whether a request of `conn` has to join the line for `need`.
+    pub fn must_wait(
         &self,
         cx: &mut Context<'_>,
         components: &Components,
         conn: ConnId,
-        session: &Session<Slice>,
-        row: &Row,
-        frame: &[u8],
-    ) -> Option<Need> {
-        let need = if row.waits_for_memory() {
-            if cx.shared.pressure.congestion.exists()
-                && let Some(id) = congested_topic(cx, frame, session.landed_body())
-            {
-                return Some(Need::Topic(id));
-            }
-            Need::Records
-        } else if row.reads_records()
-            || row.is_link()
-            || completes_calls(row)
-            || (is_modest(row, frame) && session.inflight() == 0)
-        {
-            return None;
-        } else if row.is_long_at(frame.len()) {
-            Need::LongCall
-        } else {
-            Need::Call
-        };
-        let has_others_ahead = self.by_need.contains_key(&need) && self.resumed != Some(conn);
-        (has_others_ahead || !is_available(cx, components, need)).then_some(need)
+        need: Stall,
+    ) -> bool {
+        let has_others_ahead = self.by_cause.contains_key(&need) && self.resumed != Some(conn);
+        // A request that waits for its topic has not asked for memory yet.
+        has_others_ahead || matches!(need, Stall::Topic(_)) || !is_available(cx, components, need)
     }
 
     /// What the connections wait for.
     pub fn waits(&self, now: Instant) -> impl Iterator<Item = Waiting> {
-        self.by_need.iter().filter_map(move |(need, line)| {
+        self.by_cause.iter().filter_map(move |(need, line)| {
             let reason = match need {
-                Need::Records => Wait::RecordMemory,
-                Need::Call => Wait::CallMemory,
-                Need::LongCall => Wait::OversizedRequest,
-                Need::Topic(_) => Wait::Topic,
+                Stall::Resource(resource) => *resource,
+                Stall::Topic(_) => ExhaustedResource::TopicBacklog,
+                _ => return None,
             };
             line.describe(now, reason)
         })

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api as api;
 use ringlog_api::fetch::Grant;
 use ringlog_api::forward::AutoCreation;
@@ -22,7 +23,7 @@ use ringlog_dirs::scheduler::Class;
 use ringlog_ids::{DirIndex, ShardId};
 use ringlog_metadata::Delta;
 use ringlog_metrics::offline::Cause;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_partition::replica::{Advanced, WaitsFor};
 use ringlog_partition::slab::{DiskWorkKey, ForwardKey, LogKey, Slab};
 use ringlog_shard::Queue;

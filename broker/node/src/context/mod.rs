@@ -9,11 +9,13 @@ pub mod logs;
 pub mod outbox;
 pub mod prefetch;
 pub mod shared;
+pub mod turn_budget;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::pieces::PIECE;
 use ringlog_api::{EncodedResponse, MetadataCache, ResponseTarget};
 use ringlog_coordinators::{CoordinatorRequest, TypedRequest, txn};
@@ -25,7 +27,7 @@ use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_metrics::bucket::Asked;
 use ringlog_metrics::limiter::LogLimiter;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_metrics::{Counters, Refused, TopicCounters};
 use ringlog_partition::slab::LogKey;
 use ringlog_partition::tier::bucket::{BucketResult, Request};
@@ -39,6 +41,7 @@ use crate::context::disk::{DiskState, Queued};
 use crate::context::logs::Logs;
 use crate::context::outbox::{Outbox, Responder, ToClient};
 use crate::context::shared::Shared;
+use crate::context::turn_budget::TurnBudget;
 use crate::memory::account::Account;
 use crate::memory::pool::piece_sizes;
 use crate::memory::readers::{Payload, Readers};
@@ -60,6 +63,7 @@ pub const TICK: Duration = Duration::from_secs(1);
 pub struct Common {
     shared: Arc<Shared>,
     account: Account,
+    turn: TurnBudget,
     metadata: MetadataCache,
     logs: Logs,
     disk: DiskState,
@@ -84,6 +88,7 @@ impl Common {
         Common {
             readers: Readers::new(&account),
             account,
+            turn: TurnBudget::default(),
             downloads: Cache::new(limits),
             outbox: Outbox::new(config.shards),
             metadata: MetadataCache {
@@ -111,6 +116,7 @@ impl Common {
             core,
             shared: &self.shared,
             account: &self.account,
+            turn: &mut self.turn,
             metadata: &mut self.metadata,
             logs: &mut self.logs,
             disk: &mut self.disk,
@@ -131,6 +137,8 @@ pub struct Context<'a> {
     pub shared: &'a Shared,
     /// The account of this shard's memory.
     pub account: &'a Account,
+    /// The time that long tasks may still take in this turn.
+    pub turn: &'a mut TurnBudget,
     /// Metadata, and where partitions are.
     pub metadata: &'a mut MetadataCache,
     /// This shard's open logs.

@@ -12,16 +12,18 @@
 
 use std::collections::VecDeque;
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::{CoordinatorCall, CoordinatorResponses, Weight};
 use ringlog_coordinators::{ANSWER_BYTES_MAX, CoordinatorRequest, CoordinatorResponse};
 use ringlog_metadata::TopicPartition;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_partition::slab::{CoordinatorCallKey, Slab};
 use ringlog_wire::error::ErrorCode;
 
 use super::share_calls::ShareStateCalls;
 use super::share_offsets::ShareOffsetCalls;
+use crate::context::turn_budget::Task;
 use crate::context::Context;
 use crate::context::outbox::Responder;
 use crate::memory::account::{Charge, Use};
@@ -34,11 +36,13 @@ const GATHERED_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 const SMALL_BYTES_MAX: usize = 1 << 20;
 /// How many entries with large responses one request may have in flight.
 const LARGE_AT_ONCE: usize = 4;
-/// After this many entries, a request lets the shard end its turn.
-const ENTRIES_PER_TURN: usize = 2000;
-/// The same for slow entries. No more of them are in flight either, so that they cannot pile up on
-/// the coordinator's shard.
-const SLOW_ENTRIES_PER_TURN: usize = 16;
+/// The same for slow entries, so that they cannot pile up on the coordinator's shard.
+const SLOW_AT_ONCE: usize = 16;
+/// A slow entry counts as this many others in the turn's budget.
+const SLOW_UNITS: usize = Task::CoordinatorCalls.units_per_turn() / SLOW_AT_ONCE;
+/// A request that begins or resumes sends this many entries even if the turn has no time left. So
+/// an ordinary request never pauses, and no later one of its connection overtakes it.
+const STEP_ENTRIES: usize = 16;
 /// The most requests of one kind that wait for their turn on a shard. A request stays in its queue
 /// when its connection closes, so nothing else bounds their number.
 pub(super) const QUEUED_MAX: usize = 1024;
@@ -104,8 +108,9 @@ struct Call {
     gathering: Gathering,
     /// The entries that were sent since the request began or was last paused.
     sent: usize,
-    /// The request pauses when it has sent this many entries.
-    per_turn: usize,
+    /// What each entry takes of the turn's budget.
+    entry_units: usize,
+    is_paused: bool,
     is_listing: bool,
     /// The memory of the request and of the answers so far.
     charge: Charge,
@@ -133,13 +138,11 @@ impl CoordinatorCalls {
     /// Starts sending a client's request to its coordinators.
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ResponseTarget, call: CoordinatorCall) {
         let all = usize::MAX;
-        let slow = SLOW_ENTRIES_PER_TURN;
-        let (at_once, per_turn, room, bytes) = match call.weight {
-            Weight::Light => (all, ENTRIES_PER_TURN, all, 0),
-            Weight::LargeAnswers => (LARGE_AT_ONCE, ENTRIES_PER_TURN, GATHERED_BYTES_MAX, 0),
-            Weight::Listing(bytes) => (slow, 1, all, bytes),
-            Weight::Commit(bytes) => (all, ENTRIES_PER_TURN, all, bytes),
-            Weight::SlowCommit(bytes) => (slow, slow, all, bytes),
+        let (at_once, entry_units, room, bytes) = match call.weight {
+            Weight::Light => (all, 1, all, 0),
+            Weight::LargeAnswers => (LARGE_AT_ONCE, 1, GATHERED_BYTES_MAX, 0),
+            Weight::Commit(bytes) => (all, 1, all, bytes),
+            Weight::Listing(bytes) | Weight::SlowCommit(bytes) => (SLOW_AT_ONCE, SLOW_UNITS, all, bytes),
         };
         let is_listing = matches!(call.weight, Weight::Listing(_));
         if is_listing && self.listings.len() >= QUEUED_MAX {
@@ -155,7 +158,8 @@ impl CoordinatorCalls {
         let key = self.calls.insert(Call {
             gathering,
             sent: 0,
-            per_turn,
+            entry_units,
+            is_paused: false,
             is_listing,
             charge: cx.account.charge(Use::Calls, bytes),
             client: Responder { to, respond: call.respond },
@@ -196,6 +200,7 @@ impl CoordinatorCalls {
         let Some(key) = self.paused.pop_front() else { return };
         let Some(call) = self.calls.get_mut(key) else { return };
         call.sent = 0;
+        call.is_paused = false;
         self.proceed(cx, key);
     }
 
@@ -206,11 +211,14 @@ impl CoordinatorCalls {
         let queue = if call.is_listing { &mut self.listings } else { &mut self.large };
         let may_send = !is_queued || queue.front() == Some(&key);
         while may_send
-            && call.sent < call.per_turn
+            && !call.is_paused
             && let Some((entry, (topic_partition, subrequest))) = call.gathering.next()
         {
             call.sent += 1;
-            if call.sent == call.per_turn {
+            cx.turn.spend(Task::CoordinatorCalls, call.entry_units);
+            // Each entry of a listing carries the request's filters, which can be large.
+            if call.is_listing || (call.sent >= STEP_ENTRIES && !cx.turn.has_time(Task::CoordinatorCalls)) {
+                call.is_paused = true;
                 self.paused.push_back(key);
             }
             cx.call_coordinator(CoordinatorCaller::Client(key, entry), topic_partition, subrequest);

@@ -48,6 +48,7 @@ use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 use ringlog_wire::error::ErrorCode;
 
 use self::producer_ids::ProducerIdPool;
+use crate::context::turn_budget::Task;
 use crate::context::Context;
 use crate::files::read::Incarnation;
 use crate::memory::account::{Charge, Use};
@@ -60,10 +61,6 @@ const ROOM_BYTES: usize = (1 << 20) + (256 << 10);
 /// The largest batch that one decision may write, in bytes. The coordinator is reloaded if a
 /// decision is larger.
 const BATCH_BYTES_MAX: usize = 64 << 20;
-/// A turn begins no further list once its lists have visited this many bytes of state.
-const LISTED_BYTES_PER_TURN: usize = 1 << 20;
-/// How many coordinators run their timers in one turn. After a topic's deletion, all of them sweep.
-const TIMERS_PER_TURN: usize = 2;
 
 /// One coordinator.
 struct Coordinator {
@@ -281,14 +278,14 @@ impl Coordinators {
 
     /// Once a turn: answers the next requests for lists.
     pub fn continue_lists(&mut self, cx: &mut Context<'_>) {
-        let mut bytes = 0;
-        while bytes < LISTED_BYTES_PER_TURN
+        while cx.turn.has_time(Task::CoordinatorLists)
             && let Some((ticket, event)) = self.lists.pop_front()
         {
             if let Some(&PendingCaller { log_key, .. }) =
                 self.callers.get(CallerKey::from_u64(ticket.0))
             {
-                bytes += self.by_log.get(&log_key).map_or(0, |it| it.machine.bytes());
+                let bytes = self.by_log.get(&log_key).map_or(0, |it| it.machine.bytes());
+                cx.turn.spend(Task::CoordinatorLists, bytes);
                 self.dispatch(cx, log_key, ticket, event);
             }
         }
@@ -594,10 +591,10 @@ impl Coordinators {
     /// Runs the timers of the coordinators whose deadlines have passed.
     pub fn timer(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
-        for _ in 0..TIMERS_PER_TURN {
-            let Some(&(_, log_key)) = self.deadlines.first().filter(|(at, _)| *at <= now_ms) else {
-                return;
-            };
+        while let Some(&(due_ms, log_key)) = self.deadlines.first()
+            && due_ms <= now_ms
+            && cx.turn.try_spend(Task::CoordinatorTimers)
+        {
             if !may_append(cx, log_key) {
                 self.set_deadline(log_key, Some(now_ms + 100));
                 continue;

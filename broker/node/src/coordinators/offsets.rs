@@ -4,9 +4,10 @@
 //!
 //! Invariant: the offsets are appended in the same turn in which the confirmation is rechecked.
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_coordinators::{CoordinatorResponse, Event, Ticket, TypedRequest, group, txn};
 use ringlog_metadata::internal_topics::Kind;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_partition::replica::Guard;
 use ringlog_partition::slab::{CallerKey, LogKey, OffsetCommitKey};
 use ringlog_wire::error::ErrorCode;

@@ -1,8 +1,9 @@
 //! Tells the operator that the coordinators' memory is filling up, and who has been refused.
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_coordinators::memory::{Reason, Refusal};
 use ringlog_metadata::internal_topics::Kind;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 
 use super::Coordinators;
 use crate::context::Context;

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::describe_share_group_offsets::{
     ShareOffset, ShareOffsets, ShareOffsetsCall, Wanted,
 };
@@ -18,7 +19,7 @@ use ringlog_coordinators::group::share;
 use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest, StateResult};
 use ringlog_coordinators::{CoordinatorResponse, TypedRequest};
 use ringlog_metadata::TopicPartition;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_partition::slab::{ShareOffsetsKey, Slab};
 use ringlog_wire::ErrorCode;
 

@@ -9,13 +9,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_config::Io;
 use ringlog_dirs::blocking::{disk_error, ignore_no_space, mark_deleted};
 use ringlog_dirs::log_dirs::Growth;
 use ringlog_dirs::scheduler::{Class, Ticket};
 use ringlog_ids::DirIndex;
 use ringlog_metrics::log_dirs::saturation_warning;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_metrics::{DiskBegun, DiskKindOf};
 use ringlog_partition::slab::{DiskWorkKey, LogKey};
 use ringlog_shard::Queue;
@@ -23,6 +24,7 @@ use ringlog_shard::fs::{DataDir, OpenMode};
 use ringlog_storage::journal::Kind;
 use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
 
+use crate::context::turn_budget::Task;
 use crate::context::Context;
 use crate::context::disk::{DiskWork, LogOp, Queued};
 use crate::context::logs::LocalReplica;
@@ -32,9 +34,6 @@ use crate::files::segment_file::{Lease, SegmentFile, open_segment};
 use crate::memory::pool::LogWrite;
 use crate::message::Completion;
 
-/// The most attempts per turn to take a write handle from a log. It bounds the turn's length when
-/// no log is idle.
-const EVICTIONS_PER_TURN: usize = 64;
 /// Records count as at most this old, which is more than a backlog usually lasts.
 const AGE_MS_MAX: i64 = 20_000;
 
@@ -335,13 +334,11 @@ impl DiskWriter {
 
     /// Opens the segments that wait for a descriptor, taking handles from idle logs as needed.
     pub fn open_waiting_segments(&mut self, cx: &mut Context<'_>) {
-        let mut evictions = 0;
         while !self.opens.is_empty() {
             if cx.disk.handles.has_room() {
                 let (log_key, op) = self.opens.pop_front().expect("the queue is not empty");
                 self.submit_op(cx, log_key, op, None);
-            } else if evictions < EVICTIONS_PER_TURN {
-                evictions += 1;
+            } else if cx.turn.try_spend(Task::HandleEvictions) {
                 self.evict_write_handle(cx);
             } else {
                 return;

@@ -7,17 +7,17 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::resources::ExhaustedResource;
+use ringlog_metrics::refusals::{Fault};
 use ringlog_partition::slab::LogKey;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
+use crate::context::turn_budget::Task;
 use crate::context::{Context, TICK};
 use crate::logs::checkpoint_choice::CheckpointChoice;
 use crate::logs::checkpoints::Checkpoints;
 use crate::memory::account::Use;
 
-/// The most producers that are checked for expiry in one turn, which keeps turns short.
-const LOOKS_PER_TURN: usize = 1024;
 /// The most producer snapshots in progress at once. Each holds a copy of its log's producer state.
 const SNAPSHOTS_MAX: usize = 4;
 /// A log evicts 1/16 of its producers at a time, which keeps the cost per evicted producer low.
@@ -156,16 +156,15 @@ impl ProducerUpkeep {
             cx.logs.touch(self.encoding[at]);
         }
         let now_ms = cx.core.wall_ms();
-        let mut looks = LOOKS_PER_TURN;
-        while looks > 0
+        while cx.turn.has_time(Task::ProducerExpiry)
             && let Some(at) = self.next_at.filter(|at| *at <= cx.core.now())
             && self.encoding.len() < SNAPSHOTS_MAX
             && let Some(log_key) = self.due.pop_front()
         {
             let Some(replica) = cx.logs.get_mut(log_key) else { continue };
             let log = &mut replica.partition.log;
-            let is_through = log.expire_producers(now_ms, looks);
-            looks = looks.saturating_sub(1 + log.producers().count());
+            let is_through = log.expire_producers(now_ms, cx.turn.units_left(Task::ProducerExpiry));
+            cx.turn.spend(Task::ProducerExpiry, 1 + log.producers().count());
             if !is_through {
                 self.due.push_front(log_key);
                 break;

@@ -13,13 +13,11 @@ use ringlog_partition::slab::LogKey;
 use ringlog_shard::Queue;
 use ringlog_storage::Expired;
 
+use crate::context::turn_budget::Task;
 use crate::context::Context;
 use crate::message::Completion;
 use crate::message::event::Event;
 
-/// The most logs that are checked in one turn. This takes a few microseconds if nothing has
-/// expired.
-const LOGS_PER_TURN: usize = 64;
 /// The pause for each expired segment, milliseconds. Rolling and renaming take a few flushes, and
 /// requests would wait for the disk and the core while thousands of segments expire together.
 const PAUSE_MS: u64 = 5;
@@ -71,10 +69,10 @@ impl RetentionChecks {
             self.unchecked = cx.logs.keys().collect();
             self.schedule_check(cx, "log.retention.check.interval.ms");
         }
-        for _ in 0..LOGS_PER_TURN {
-            let Some(log_key) = self.unchecked.pop_if(|_| self.paused_until_ms <= now_ms) else {
-                break;
-            };
+        while self.paused_until_ms <= now_ms
+            && cx.turn.try_spend(Task::Retention)
+            && let Some(log_key) = self.unchecked.pop()
+        {
             let pause_ms = (check_log(cx, log_key) * PAUSE_MS).min(PAUSE_MS_MAX);
             self.paused_until_ms = now_ms + pause_ms as i64;
         }

@@ -9,54 +9,34 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlog_ids::ShardId;
+use ringlog_metadata::fair_share::FairShare;
 use ringlog_wire::Uuid;
 
 /// The most bytes that wait for one topic before it is congested. Even the slowest codec checks
 /// that much within a request's usual timeout.
 const TOPIC_BYTES_MAX: usize = 8 << 20;
 
-/// The bytes of the batches that wait on one shard.
-#[derive(Debug, Default)]
-pub struct Backlog {
-    by_topic: BTreeMap<Uuid, usize>,
-    total: usize,
+/// Whether more than `limit` bytes of batches wait on a shard. The largest topic does not count, so
+/// that one request of any size can wait without holding up other topics.
+pub fn is_full(backlog: &FairShare<Uuid>, limit: usize) -> bool {
+    backlog.total() > limit && backlog.total() - largest_bytes(backlog) > limit
 }
 
-impl Backlog {
-    /// Counts a batch that begins to wait.
-    pub fn add(&mut self, topic: Uuid, bytes: usize) {
-        *self.by_topic.entry(topic).or_default() += bytes;
-        self.total += bytes;
-    }
+fn largest_bytes(backlog: &FairShare<Uuid>) -> usize {
+    backlog.holders().map(|(_, bytes)| bytes).max().unwrap_or(0)
+}
 
-    /// Takes back what [`Backlog::add`] has counted.
-    pub fn remove(&mut self, topic: Uuid, bytes: usize) {
-        let own = self.by_topic.get_mut(&topic).expect("the batch was counted");
-        *own -= bytes;
-        self.total -= bytes;
-        if *own == 0 {
-            self.by_topic.remove(&topic);
-        }
-    }
+/// Whether `topic` may add `bytes` that wait to be decompressed or compressed. Once the shard is half
+/// [full](is_full), the topics share 3/4 of the `limit`, so that such batches do not fill it.
+pub fn has_share(backlog: &FairShare<Uuid>, topic: Uuid, bytes: usize, limit: usize) -> bool {
+    !is_full(backlog, limit / 2)
+        || bytes <= backlog.available_to(&topic, limit / 4 * 3 + largest_bytes(backlog))
+}
 
-    /// Whether more than `limit` bytes wait. The largest topic does not count, so that one request
-    /// of any size can wait without holding up other topics.
-    pub fn exceeds(&self, limit: usize) -> bool {
-        self.total > limit && self.total - self.by_topic.values().max().unwrap_or(&0) > limit
-    }
-
-    /// Whether `topic` may add `bytes`. Once half of the `limit` is used, a topic gets an eighth of
-    /// what is left, so the topics that hold most are the first to get nothing.
-    pub fn has_share_for(&self, topic: Uuid, bytes: usize, limit: usize) -> bool {
-        let own = self.by_topic.get(&topic).unwrap_or(&0) + bytes;
-        !self.exceeds(limit.saturating_sub(8 * own).max(limit / 2))
-    }
-
-    /// The congested topics, if batches may take `limit` bytes.
-    pub fn congested(&self, limit: usize) -> BTreeSet<Uuid> {
-        let allowed = if self.total > limit / 4 { 0 } else { TOPIC_BYTES_MAX };
-        self.by_topic.iter().filter(|(_, bytes)| **bytes > allowed).map(|(id, _)| *id).collect()
-    }
+/// The congested topics of a shard on which batches may take `limit` bytes.
+pub fn congested_topics(backlog: &FairShare<Uuid>, limit: usize) -> BTreeSet<Uuid> {
+    let allowed = if backlog.total() > limit / 4 { 0 } else { TOPIC_BYTES_MAX };
+    backlog.holders().filter(|(_, bytes)| *bytes > allowed).map(|(id, _)| *id).collect()
 }
 
 /// The congested topics of all shards.
@@ -101,28 +81,15 @@ mod tests {
     #[test]
     fn the_largest_topic_is_congested_first_and_never_fills_the_memory_alone() {
         let limit = 100 << 20;
-        let mut backlog = Backlog::default();
-        backlog.add(SMALL, 1000);
-        backlog.add(LARGE, 10 << 20);
-        assert_eq!(backlog.congested(limit), [LARGE].into());
-        backlog.add(LARGE, 2 * limit);
-        assert_eq!(backlog.congested(limit), [LARGE, SMALL].into());
-        assert!(!backlog.exceeds(limit));
-        backlog.add(SMALL, limit);
-        assert!(backlog.exceeds(limit));
-    }
-
-    #[test]
-    fn topics_that_hold_much_leave_room_for_one_that_holds_little() {
-        let limit = 100 << 20;
-        let mut backlog = Backlog::default();
-        for topic in (10..200).cycle().take(1000).map(|number| Uuid([number; 16])) {
-            if backlog.has_share_for(topic, 1 << 20, limit) {
-                backlog.add(topic, 1 << 20);
-            }
-        }
-        assert!(backlog.exceeds(limit / 2) && !backlog.exceeds(limit));
-        assert!(backlog.has_share_for(SMALL, 100_000, limit));
+        let mut backlog = FairShare::default();
+        backlog.add(&SMALL, 1000);
+        backlog.add(&LARGE, 10 << 20);
+        assert_eq!(congested_topics(&backlog, limit), [LARGE].into());
+        backlog.add(&LARGE, 2 * limit);
+        assert_eq!(congested_topics(&backlog, limit), [LARGE, SMALL].into());
+        assert!(!is_full(&backlog, limit));
+        backlog.add(&SMALL, limit);
+        assert!(is_full(&backlog, limit));
     }
 
     #[test]

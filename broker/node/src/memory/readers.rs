@@ -2,14 +2,15 @@
 //!
 //! Records are sent without a copy, so a response *pins* its chunks until its client has read it.
 //! Responses may pin only a small part of the pool. As that part fills up, they become smaller, and
-//! then their records are copied out of the pool. A client may hold as many bytes of copies as it
-//! leaves free. Beyond that, its fetches wait, and read their records again later.
+//! then their records are copied out of the pool. Once a client has its [`FairShare`] of copies,
+//! its fetches wait, and read their records again later.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use ringlog_metadata::fair_share::FairShare;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metrics::waits;
-use ringlog_metrics::waits::{Client, Wait, Waiting};
+use ringlog_metrics::waits::{Client, Waiting};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use rustc_hash::FxHashMap;
@@ -63,7 +64,7 @@ pub struct Readers {
     by_connection: FxHashMap<ConnId, Reader>,
     pinned: usize,
     copied: Charge,
-    copied_by_client: BTreeMap<Client, usize>,
+    copied_by_client: FairShare<Client>,
     has_withheld: bool,
 }
 
@@ -75,7 +76,7 @@ impl Readers {
             by_connection: FxHashMap::default(),
             pinned: 0,
             copied: account.charge(Use::SlowReaders, 0),
-            copied_by_client: BTreeMap::new(),
+            copied_by_client: FairShare::default(),
             has_withheld: false,
         }
     }
@@ -99,8 +100,8 @@ impl Readers {
 
     fn room_for_copies(&self, conn: ConnId) -> usize {
         let reader = self.by_connection.get(&conn);
-        let own = reader.and_then(|it| self.copied_by_client.get(&it.client));
-        self.account.room(Use::SlowReaders).saturating_sub(*own.unwrap_or(&0))
+        let limit = self.account.limit(Use::SlowReaders);
+        reader.map_or(limit, |it| self.copied_by_client.available_to(&it.client, limit))
     }
 
     /// Whether `conn` may get these records now. A large batch needs no more room than a small
@@ -124,10 +125,10 @@ impl Readers {
         if !reader.is_copied {
             reader.pinned += records.pinned;
             self.pinned += records.pinned;
-        } else if records.bytes > 0 {
+        } else {
             reader.copied += records.bytes;
-            self.copied.set(self.copied.bytes() + records.bytes);
-            *self.copied_by_client.entry(reader.client.clone()).or_default() += records.bytes;
+            self.copied_by_client.add(&reader.client, records.bytes);
+            self.copied.set(self.copied_by_client.total());
         }
     }
 
@@ -148,15 +149,9 @@ impl Readers {
         reader.pinned -= unpinned;
         self.pinned -= unpinned;
         let freed = reader.copied.saturating_sub(unsent);
-        if freed > 0 {
-            reader.copied -= freed;
-            self.copied.set(self.copied.bytes() - freed);
-            let own = self.copied_by_client.get_mut(&reader.client).expect("it was counted");
-            *own -= freed;
-            if *own == 0 {
-                self.copied_by_client.remove(&reader.client);
-            }
-        }
+        reader.copied -= freed;
+        self.copied_by_client.remove(&reader.client, freed);
+        self.copied.set(self.copied_by_client.total());
     }
 
     /// Forgets a connection that has ended.
@@ -175,7 +170,7 @@ impl Readers {
         let mut list = Vec::new();
         for Reader { client, withheld, .. } in self.by_connection.values() {
             if let Some(time) = withheld.as_ref().filter(|it| now < it.end + WAIT_FORGOTTEN) {
-                waits::tally(&mut list, Wait::FetchMemory, now - time.start, || client.to_string());
+                waits::tally(&mut list, ExhaustedResource::FetchMemory, now - time.start, || client.to_string());
             }
         }
         list

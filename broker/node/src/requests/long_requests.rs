@@ -9,10 +9,11 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::pieces::{Cutter, Joiner, List, PIECE};
 use ringlog_api::{EncodedResponse, Request, ResponseTarget};
 use ringlog_metadata::access::Principal;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::DecodeError;

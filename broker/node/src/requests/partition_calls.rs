@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::ResponseTarget;
 use ringlog_api::outcome::PartitionCall;
 use ringlog_api::partitions::{
@@ -18,7 +19,7 @@ use ringlog_coordinators::Markers;
 use ringlog_coordinators::txn::settle::Fingerprint;
 use ringlog_ids::ShardId;
 use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::{Advanced, Partition, Role};
 use ringlog_partition::slab::{LogKey, PartitionCallKey};
@@ -29,6 +30,7 @@ use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
 
+use crate::context::turn_budget::Task;
 use crate::context::Context;
 use crate::context::outbox::Responder;
 use crate::coordinators::Coordinators;
@@ -42,8 +44,6 @@ use crate::requests::settlements::{MarkerCaller, Settlements, append_marker, lea
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
 
-/// The most markers that a shard appends in one turn. They take about 2 ms.
-const MARKERS_PER_TURN: usize = 2048;
 
 /// The recipient of the answers.
 enum Origin {
@@ -113,8 +113,6 @@ pub struct PartitionCalls {
     deletions: BTreeMap<LogKey, Vec<Deletion>>,
     /// The markers that wait for a later turn. Each is an open part of its request.
     postponed: VecDeque<MarkerWrite>,
-    /// How many markers this turn has appended or refused.
-    markers_in_turn: usize,
     /// Ends the transactions that no coordinator will end.
     pub settlements: Settlements,
 }
@@ -348,16 +346,15 @@ impl PartitionCalls {
 
     /// Appends the markers for which earlier turns had no time. The shard calls this once a turn.
     pub fn resume(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
-        self.markers_in_turn = 0;
         self.settlements.ask(cx);
         self.write_postponed(cx, coordinators);
     }
 
     fn write_postponed(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
-        while self.markers_in_turn < MARKERS_PER_TURN
+        while cx.turn.has_time(Task::Markers)
             && let Some(write) = self.postponed.pop_front()
         {
-            self.markers_in_turn += 1;
+            cx.turn.spend(Task::Markers, 1);
             // The sender repeats the markers of a request that has timed out.
             if self.pending.get(write.call_key).is_some()
                 && let Err(code) = self.write_marker(cx, coordinators, &write)

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::produce::{Entry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction};
 use ringlog_api::{PARTITIONS_MAX, Request, ResponseTarget, produce};
 use ringlog_dirs::log_dirs::LogDir;
@@ -33,8 +34,7 @@ use ringlog_metadata::access::{Operation, Resource};
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{TopicPartition, names};
 use ringlog_metrics::Refused;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
-use ringlog_metrics::waits::Wait;
+use ringlog_metrics::refusals::{Fault};
 use ringlog_partition::condition::Condition;
 use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::refused::early::{EarlyProducers, RequestedTopic, UnknownPartitions};
@@ -55,12 +55,14 @@ use ringlog_wire::header::RequestHeader;
 use smallvec::SmallVec;
 
 pub use self::crossing::Landed;
-use self::slow::{Allowance, REQUEST_WORK, TURN_WORK};
+use self::slow::{Allowance, REQUEST_WORK};
 use self::verify::{PendingVerification, Unverified, origin_of};
 use self::waiting::Queues;
+use crate::context::turn_budget::Task;
 use crate::context::Context;
 use crate::context::logs::LocalReplica;
 use crate::context::outbox::ToClient;
+use crate::memory::congestion;
 use crate::memory::account::Use;
 use crate::memory::pool::{LogChunk, LogMemory, PoolMemory};
 use crate::message::event::{DEAD_LETTERS_TIMEOUT, DeadLetters, ShareEvent};
@@ -124,7 +126,7 @@ impl IncomingBatch {
 /// Why a batch is not in its log.
 enum NotAppended {
     /// The cause is transient, so the batch has to be tried again.
-    Wait(Wait),
+    Wait(ExhaustedResource),
     Refused(ProduceError),
 }
 
@@ -270,7 +272,7 @@ fn transient_wait(
     log_key: LogKey,
     stage: Stage,
     bytes: usize,
-) -> Option<Wait> {
+) -> Option<ExhaustedResource> {
     // Each partition of a request may begin a chunk, however small its batch is.
     let has_memory = cx.make_room_for_records(bytes) || cx.core.pool().free_bytes() > 0;
     let replica = cx.logs.get(log_key)?;
@@ -280,11 +282,11 @@ fn transient_wait(
         Stage::Received | Stage::Checked => replica.move_step.is_some(),
     };
     let reason = if is_moving {
-        Wait::Log
+        ExhaustedResource::OpenLog
     } else if replica.partition.log.has_many_unsealed_segments() {
-        Wait::Roll
+        ExhaustedResource::SegmentRoll
     } else if !has_memory {
-        Wait::RecordMemory
+        ExhaustedResource::RecordMemory
     } else {
         return None;
     };
@@ -437,10 +439,6 @@ pub struct Produces {
     /// Decompresses batches, one at a time.
     codecs: Codecs,
     queues: Queues,
-    /// The [work](slow) of this turn for this shard's clients.
-    client_work: u64,
-    /// The same for other shards. It is counted apart, so that neither can starve the other.
-    bus_work: u64,
 }
 
 impl Produces {
@@ -501,7 +499,7 @@ impl Produces {
             cx.post(shard, Message::Produce(forwarded));
         }
         self.verify(cx, &mut params);
-        self.client_work += REQUEST_WORK - params.allowance.work;
+        cx.turn.spend(Task::ClientBatches, (REQUEST_WORK - params.allowance.work) as usize);
         params.allowance.inflated as usize
     }
 
@@ -532,23 +530,17 @@ impl Produces {
 
     /// Whether a client's request with `bytes` of records may begin. This frees memory for it.
     pub fn admits(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
-        self.client_work < TURN_WORK
+        cx.turn.has_time(Task::ClientBatches)
             && cx.account.has_room(Use::Bus, 0)
             && self.try_free_memory(cx, bytes)
     }
 
     fn try_free_memory(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
         let is_full = !cx.account.has_room(Use::Batches, 0)
-            && self.queues.backlog.exceeds(cx.account.limit(Use::Batches));
+            && congestion::is_full(&self.queues.backlog, cx.account.limit(Use::Batches));
         !is_full && cx.make_room_for_records(bytes)
     }
 
-    /// Renews the work that a turn may do, and lets waiting batches go on.
-    pub fn renew_turn(&mut self, cx: &mut Context<'_>) {
-        self.client_work = 0;
-        self.bus_work = 0;
-        self.resume_queues(cx);
-    }
 
     /// Lets the request wait, or answers it when nothing is left to wait for.
     fn park(
@@ -771,7 +763,7 @@ impl Produces {
         let log_key = match location {
             Some(PartitionLocation::Leader(log_key)) if !is_outdated(log_key) => log_key,
             Some(PartitionLocation::Opening) if will_lead(cx, incoming.to) => {
-                return Err(NotAppended::Wait(Wait::Log));
+                return Err(NotAppended::Wait(ExhaustedResource::OpenLog));
             }
             _ => {
                 let code = match location {
@@ -826,7 +818,7 @@ impl Produces {
         let batch = match stage {
             Stage::Received => {
                 let checked = params.allowance.check(records, context, &mut self.codecs)?;
-                checked.ok_or(NotAppended::Wait(Wait::Check))?
+                checked.ok_or(NotAppended::Wait(ExhaustedResource::CodecThread))?
             }
             Stage::Checked | Stage::Verified(..) => validate::checked_earlier(records, context),
         };
@@ -912,7 +904,7 @@ impl Produces {
     pub fn resume_backlog(&mut self, cx: &mut Context<'_>) {
         while let Some((from, forwarded)) = self.forwarded.pop_front() {
             let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
-            let must_wait = self.bus_work >= TURN_WORK || !self.try_free_memory(cx, bytes);
+            let must_wait = !cx.turn.has_time(Task::ForwardedBatches) || !self.try_free_memory(cx, bytes);
             if must_wait && !cx.metadata.stopping {
                 self.forwarded.push_front((from, forwarded));
                 return;
@@ -952,7 +944,7 @@ impl Produces {
             }
         }
         self.verify(cx, &mut params);
-        self.bus_work += REQUEST_WORK - params.allowance.work;
+        cx.turn.spend(Task::ForwardedBatches, (REQUEST_WORK - params.allowance.work) as usize);
     }
 
     /// The partition `log_key` has acknowledged a batch, or has failed with `error`.

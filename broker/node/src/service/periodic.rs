@@ -120,7 +120,7 @@ const WORK: &[Work] = &[
     // second commit writes their records.
     each_turn(|cx, shard| shard.components.disk.writer.open_waiting_segments(cx))
         .due(|cx, shard| soon_if(cx, shard.components.disk.writer.has_waiting_segments())),
-    each_turn(|cx, shard| shard.components.produces.renew_turn(cx)),
+    each_turn(|cx, shard| shard.components.produces.resume_queues(cx)),
     each_turn(|cx, shard| shard.components.produces.resume_backlog(cx))
         .due(|cx, shard| soon_if(cx, shard.components.produces.has_backlog())),
     each_turn(resume_clients)
@@ -145,6 +145,7 @@ const WORK: &[Work] = &[
     each_turn(|cx, _| cx.logs.review_backlog()),
     each_turn(adjust_pool).due(|_, shard| shard.pool_size.deadline()),
     each_turn(continue_shutdown),
+    each_turn(|cx, _| cx.turn.end_turn()).due(|cx, _| now_if(cx, cx.turn.was_exhausted())),
 ];
 
 fn retry_share_state_calls(cx: &mut Context<'_>, shard: &mut ShardState) {

@@ -1,45 +1,40 @@
-//! Charges share sessions and share partitions to the shard's account, and to the client that has
-//! caused them. A client is a principal at an address.
-//!
-//! A client may take more only while it leaves free a quarter as much as it holds. So the largest
-//! holder is refused first, and smaller ones still find room.
+//! Charges share sessions and share partitions to the shard's account, and to the [`FairShare`] of
+//! the client that has caused them. A client is a principal at an address.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlog_coordinators::share::session::Memory;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metadata::fair_share::FairShare;
+use ringlog_metrics::refusals::Fault;
+use ringlog_metrics::resources::ExhaustedResource;
 
 use crate::context::Context;
 use crate::memory::account::{Account, Charge, Use};
 
-/// The bytes that each client holds on one shard.
-#[derive(Default)]
-pub struct Holders(BTreeMap<Arc<str>, Arc<AtomicUsize>>);
+/// The bytes that each client holds on one shard. A clone refers to the same amounts.
+#[derive(Clone, Debug, Default)]
+pub struct Holders(Arc<Mutex<FairShare<Arc<str>>>>);
 
 impl Holders {
     /// An empty holding for `client`.
-    pub fn holding(&mut self, cx: &Context<'_>, client: &Arc<str>) -> Holding {
+    pub fn holding(&self, cx: &Context<'_>, client: &Arc<str>) -> Holding {
         Holding {
             account: cx.account.clone(),
             charge: cx.account.charge(Use::Sessions, 0),
-            of_client: Arc::clone(self.0.entry(Arc::clone(client)).or_default()),
+            holders: self.clone(),
+            client: Arc::clone(client),
         }
     }
 
     /// Reports that a holding of `client` could not grow.
-    pub fn refused(&self, cx: &mut Context<'_>, client: &str) {
-        let own = self.0.get(client).map_or(0, |bytes| bytes.load(Relaxed));
-        let holds_most = 2 * own >= cx.account.used(Use::Sessions);
+    pub fn refused(&self, cx: &mut Context<'_>, client: &Arc<str>) {
+        let holds_most = 2 * self.lock().held_by(client) >= cx.account.used(Use::Sessions);
         let fault = if holds_most { Fault::Client } else { Fault::Broker };
         cx.refused(ExhaustedResource::SessionMemory, fault, &client);
     }
 
-    /// Forgets the clients that hold nothing.
-    pub fn tick(&mut self) {
-        self.0.retain(|_, bytes| Arc::strong_count(bytes) > 1);
+    fn lock(&self) -> MutexGuard<'_, FairShare<Arc<str>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -48,27 +43,33 @@ impl Holders {
 pub struct Holding {
     account: Account,
     charge: Charge,
-    of_client: Arc<AtomicUsize>,
+    holders: Holders,
+    client: Arc<str>,
 }
 
 impl Holding {
     /// Changes the amount, whether or not there is room.
     pub fn set(&mut self, bytes: usize) {
-        // If the amount shrinks, both operations wrap around, which subtracts the difference.
-        self.of_client.fetch_add(bytes.wrapping_sub(self.charge.bytes()), Relaxed);
+        let mut share = self.holders.lock();
+        share.add(&self.client, bytes.saturating_sub(self.charge.bytes()));
+        share.remove(&self.client, self.charge.bytes().saturating_sub(bytes));
         self.charge.set(bytes);
+    }
+
+    fn available_bytes(&self) -> usize {
+        let share = self.holders.lock();
+        // Fetch sessions have the rest of the account's limit.
+        share.available_to(&self.client, share.total() + self.account.room(Use::Sessions))
     }
 }
 
 impl Memory for Holding {
     fn try_set(&mut self, bytes: usize) -> bool {
-        let more = bytes.saturating_sub(self.charge.bytes());
-        let left_free = (self.of_client.load(Relaxed) + more) / 4;
-        let has_room = more == 0 || self.account.has_room(Use::Sessions, more + left_free);
-        if has_room {
+        let fits = bytes <= self.charge.bytes() + self.available_bytes();
+        if fits {
             self.set(bytes);
         }
-        has_room
+        fits
     }
 }
 

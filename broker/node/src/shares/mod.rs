@@ -81,7 +81,7 @@ impl Shares {
         grant: Grant,
     ) {
         let settings = self.settings_of(cx.metadata, &parsed.group);
-        self.requests.begin(cx, &mut self.partitions.holders, request, parsed, &settings, grant);
+        self.requests.begin(cx, &self.partitions.holders, request, parsed, &settings, grant);
     }
 
     /// Handles a message from shard `from`, which may be this one.

@@ -526,7 +526,6 @@ impl SharePartitions {
 
     /// Repeats what has failed, and frees what nobody uses. Call it once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        self.holders.tick();
         let now_ms = cx.core.steady_ms();
         for key in self.all.keys().collect::<Vec<_>>() {
             let Some(share_partition) = self.all.get_mut(key) else { continue };

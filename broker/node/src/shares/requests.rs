@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_api::fetch::Grant;
 use ringlog_api::share_fetch::{FetchBudget, ShareRequest, ShareResult};
 use ringlog_api::{Request, ResponseTarget, share_fetch};
@@ -16,7 +17,7 @@ use ringlog_coordinators::share::session::{Memory, Session, Update, Updated};
 use ringlog_ids::ShardId;
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::group_config::ShareSettings;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_partition::gather::ByShard;
 use ringlog_partition::slab::{SharePartitionKey, ShareRequestKey, Slab, next_key};
 use ringlog_partition::tier::read_cache::EXPECTED_MS;
@@ -100,7 +101,7 @@ impl ShareRequests {
     pub fn begin(
         &mut self,
         cx: &mut Context<'_>,
-        holders: &mut Holders,
+        holders: &Holders,
         request: &Request<'_>,
         parsed: ShareRequest,
         settings: &ShareSettings,
@@ -156,7 +157,7 @@ impl ShareRequests {
     fn advance_session(
         &mut self,
         cx: &mut Context<'_>,
-        holders: &mut Holders,
+        holders: &Holders,
         request: &Request<'_>,
         ShareRequest { group, member, epoch, named, forgotten, .. }: &ShareRequest,
         settings: &ShareSettings,

@@ -17,6 +17,7 @@ use ringlog_partition::tier::replica::{
 use ringlog_partition::tier::settings::TierSettings;
 use ringlog_storage::{Piece, UploadError};
 
+use crate::context::turn_budget::Task;
 use crate::context::Context;
 use crate::context::log_sets::LogSet;
 use crate::logs::gaps::must_fill;
@@ -29,8 +30,6 @@ const REQUESTS_MAX: usize = 32;
 /// The most deletions in flight, and the most checks. Each kind has a limit of its own, because a
 /// shorter retention can cause hours of them, and the other work must go on meanwhile.
 const BACKGROUND_REQUESTS_MAX: usize = 16;
-/// The most replicas that are polled in one turn. A poll that finds nothing takes about 100 ns.
-const POLLS_PER_TURN: usize = 256;
 /// How long a best-effort reconciliation waits for a silent bucket, in milliseconds.
 const BEST_EFFORT_MS_MAX: i64 = 3000;
 /// Failures are reported when they have lasted for this many milliseconds. Shorter ones are normal
@@ -180,7 +179,7 @@ impl TieredReplicas {
     pub fn step(&mut self, cx: &mut Context<'_>) {
         if self.has_work() {
             let Some(mut context) = tier_context(cx) else { return self.due.clear() };
-            for _ in 0..POLLS_PER_TURN {
+            while cx.turn.try_spend(Task::TierPolls) {
                 let Some(log_key) = self.due.pop_front() else { break };
                 context.random = context.random.wrapping_add(1);
                 self.run(cx, &context, log_key, None);

@@ -2,7 +2,7 @@
 //!
 //! As in Kafka, resolution is asynchronous: a heartbeat requests it and the next
 //! [`ConsumerGroup::timer`] performs it. All expressions of a group are resolved together, at most
-//! every [`REFRESH_MS_MIN`], and [`STEPS_PER_TURN`] at a time so that they cannot stall the shard.
+//! every [`REFRESH_MS_MIN`], and [`STEPS_PER_CALL`] at a time so that they cannot stall the shard.
 //! They match only the topics that the member who requested the resolution may describe.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ use crate::group::rules;
 const REFRESH_MS_MIN: i64 = 10_000;
 /// The matching budget of one timer call, in steps ([`regex::Expression::steps`]). It takes about
 /// 10 ms in the worst case, and usually much less.
-const STEPS_PER_TURN: usize = 4_000_000;
+const STEPS_PER_CALL: usize = 4_000_000;
 
 /// The effect of a step on the group's regular expressions.
 #[derive(Default)]
@@ -118,7 +118,7 @@ impl ConsumerGroup {
             begun.version = 0;
         }
         let Begun { version, at_ms: begun_ms } = *begun;
-        let mut steps = STEPS_PER_TURN;
+        let mut steps = STEPS_PER_CALL;
         loop {
             let current = resolving.current.take();
             let next = || Some(Current::new(resolving.todo.pop_first()?, &mut steps));

@@ -9,8 +9,6 @@ use ringlog_wire::batch::{Batch, Codecs};
 
 /// The work that one request may cause on a shard, which takes 10 to 30 ms.
 pub const REQUEST_WORK: u64 = 16 << 20;
-/// After this much work, further requests wait for the end of the turn.
-pub const TURN_WORK: u64 = 8 << 20;
 /// Setting up a codec takes about as long as this many bytes.
 const SETUP_BYTES: u64 = 4 << 10;
 

@@ -124,7 +124,7 @@ impl Produces {
         let mut waiting = Vec::new();
         let mut producer = None;
         for batch in params.unverified.drain(..) {
-            self.queues.backlog.add(batch.topic_partition.topic, batch.memory.bytes());
+            self.queues.backlog.add(&batch.topic_partition.topic, batch.memory.bytes());
             self.queues.unverified_bytes += batch.memory.bytes();
             let replica = cx.logs.get(batch.log_key);
             let (producer_id, epoch) = batch.producer;
@@ -180,7 +180,7 @@ impl Produces {
         };
         assert!(answers.len() == pending.asked.len(), "a code for each partition");
         for (batch, owner) in pending.waiting {
-            self.queues.backlog.remove(batch.topic_partition.topic, batch.memory.bytes());
+            self.queues.backlog.remove(&batch.topic_partition.topic, batch.memory.bytes());
             self.queues.unverified_bytes -= batch.memory.bytes();
             let location = pending.asked.binary_search(&batch.topic_partition);
             let mut code = answers[location.expect("the partition was asked about")];

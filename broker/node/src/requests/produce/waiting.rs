@@ -1,4 +1,4 @@
-//! Holds a partition's batches while a transient condition keeps them from its log; see [`Wait`].
+//! Holds a partition's batches while a transient condition keeps them from its log.
 //!
 //! Invariants: a producer's batches are appended in arrival order, because new ones join their
 //! partition's queue for as long as it has one. Each batch is answered exactly once. The partitions
@@ -9,11 +9,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ringlog_metrics::resources::ExhaustedResource;
 use ringlog_metadata::TopicPartition;
+use ringlog_metadata::fair_share::FairShare;
 use ringlog_metrics::outcomes::LATE;
-use ringlog_metrics::refusals::{ExhaustedResource, Fault};
+use ringlog_metrics::refusals::{Fault};
 use ringlog_metrics::waits;
-use ringlog_metrics::waits::{Wait, Waiting};
+use ringlog_metrics::waits::Waiting;
 use ringlog_partition::topics::PartitionLocation;
 use ringlog_partition::validate;
 use ringlog_partition::validate::{BatchContext, ProduceError};
@@ -21,17 +23,15 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Codecs, INFLATED_BYTES_MAX};
 use ringlog_wire::error::ErrorCode;
 
-use super::slow::{self, TURN_WORK};
-use super::{AppendParams, IncomingBatch, NotAppended, Produces, Stage, transient_wait};
+use super::{slow, AppendParams, IncomingBatch, NotAppended, Produces, Stage, transient_wait};
+use crate::context::turn_budget::Task;
 use crate::context::Context;
 use crate::memory::account::{Charge, Use};
-use crate::memory::congestion::Backlog;
+use crate::memory::congestion;
 use crate::message::{CheckedBatch, Completion};
 
 /// The most checks of all shards at a time. The other unordered helpers stay free for the logs.
 const CHECKS_MAX: usize = 8;
-/// The most partitions that are tried again in one turn.
-const PARTITIONS_PER_TURN: usize = 128;
 /// A partition that takes no batch for this long refuses all that wait. This is twice the time
 /// after which producers give up on a request by default.
 const STANDSTILL_MAX: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ struct Held {
 /// The batches that wait for one partition.
 struct Queue {
     /// What the first batch waits for.
-    reason: Wait,
+    reason: ExhaustedResource,
     /// When the queue began, or when a batch last left it.
     moved_at: Instant,
     /// The batches that have already waited for their transaction. They are older than their
@@ -80,7 +80,7 @@ pub struct Queues {
     unchecked: VecDeque<TopicPartition>,
     is_checking: bool,
     /// The bytes in the queues, and those that wait for their transaction.
-    pub backlog: Backlog,
+    pub backlog: FairShare<Uuid>,
     /// The part of the backlog that waits for transactions, in bytes.
     pub unverified_bytes: usize,
     /// The topics that this shard has declared congested.
@@ -90,7 +90,7 @@ pub struct Queues {
 impl Queues {
     /// What the batches of a partition wait for, if any do.
     #[inline]
-    pub fn reason(&self, topic_partition: TopicPartition) -> Option<Wait> {
+    pub fn reason(&self, topic_partition: TopicPartition) -> Option<ExhaustedResource> {
         self.by_partition.get(&topic_partition).map(|queue| queue.reason)
     }
 
@@ -107,7 +107,7 @@ impl Queues {
     /// Whether some batches wait only because their producers ask for so much work.
     pub fn has_client_caused_wait(&self, now: Instant) -> bool {
         let mut queues = self.by_partition.values();
-        self.is_checking || queues.any(|it| it.reason == Wait::Roll && now < it.moved_at + LATE)
+        self.is_checking || queues.any(|it| it.reason == ExhaustedResource::SegmentRoll && now < it.moved_at + LATE)
     }
 
     /// Whether the queues have to wait until transactions are verified. Their batches may grow a
@@ -122,7 +122,7 @@ impl Queues {
 
     fn insert(&mut self, topic_partition: TopicPartition, queue: Queue) {
         let turns =
-            if queue.reason == Wait::Check { &mut self.unchecked } else { &mut self.blocked };
+            if queue.reason == ExhaustedResource::CodecThread { &mut self.unchecked } else { &mut self.blocked };
         turns.push_back(topic_partition);
         self.by_partition.insert(topic_partition, queue);
     }
@@ -192,7 +192,7 @@ impl Produces {
         incoming: IncomingBatch,
         params: &mut AppendParams,
         records: &[u8],
-        reason: Wait,
+        reason: ExhaustedResource,
     ) -> Result<(), ProduceError> {
         let topic_partition = incoming.to;
         if matches!(incoming.stage, Stage::Received) {
@@ -201,8 +201,8 @@ impl Produces {
         // A queue grows by doubling, so an entry may take twice its size.
         let bytes = records.len() + 2 * size_of::<Held>();
         let limit = cx.account.limit(Use::Batches);
-        if reason == Wait::Check
-            && !self.queues.backlog.has_share_for(topic_partition.topic, bytes, limit)
+        if reason == ExhaustedResource::CodecThread
+            && !congestion::has_share(&self.queues.backlog, topic_partition.topic, bytes, limit)
         {
             self.remember_refusal(cx, topic_partition, records, ErrorCode::RequestTimedOut);
             cx.refused(
@@ -219,7 +219,7 @@ impl Produces {
             self.queues.insert(topic_partition, queue);
         }
         let memory = cx.account.charge(Use::Batches, bytes);
-        self.queues.backlog.add(topic_partition.topic, memory.bytes());
+        self.queues.backlog.add(&topic_partition.topic, memory.bytes());
         let records = Bytes::copy_from_slice(records);
         let held = Held { incoming, records, params: params.for_later(), since, memory };
         let queue = self
@@ -232,14 +232,13 @@ impl Produces {
     }
 
     /// Once a turn: appends the batches that can go on, and gives a slow one to a helper.
-    pub(super) fn resume_queues(&mut self, cx: &mut Context<'_>) {
-        let mut work = TURN_WORK;
-        for _ in 0..self.queues.blocked.len().min(PARTITIONS_PER_TURN) {
-            if work > 0
-                && let Some(topic_partition) = self.queues.blocked.pop_front()
-            {
-                self.resume_queue(cx, topic_partition, &mut work);
+    pub fn resume_queues(&mut self, cx: &mut Context<'_>) {
+        for _ in 0..self.queues.blocked.len() {
+            if !cx.turn.has_time(Task::QueuedBatches) || !cx.turn.try_spend(Task::AppendRetries) {
+                break;
             }
+            let Some(topic_partition) = self.queues.blocked.pop_front() else { break };
+            self.resume_queue(cx, topic_partition);
         }
         self.queues.start_check(cx);
         self.publish_congestion(cx);
@@ -250,31 +249,32 @@ impl Produces {
         if cx.account.used(Use::Batches) == 0 && self.queues.congested.is_empty() {
             return;
         }
-        let congested = self.queues.backlog.congested(cx.account.limit(Use::Batches));
+        let limit = cx.account.limit(Use::Batches);
+        let congested = congestion::congested_topics(&self.queues.backlog, limit);
         if congested != self.queues.congested {
             cx.shared.pressure.congestion.set(cx.metadata.shard, congested.clone());
             self.queues.congested = congested;
         }
     }
 
-    /// Appends a partition's batches until one has to wait, or the turn's `work` is spent.
+    /// Appends a partition's batches until one has to wait, or the turn's budget is spent.
     fn resume_queue(
         &mut self,
         cx: &mut Context<'_>,
         topic_partition: TopicPartition,
-        work: &mut u64,
     ) {
         let mut queue =
             self.queues.by_partition.remove(&topic_partition).expect("a listed partition waits");
         let location = cx.metadata.location(topic_partition);
         while let Some(mut held) = queue.pop() {
-            if *work == 0 || self.queues.awaits_verifications(cx) {
+            let work = cx.turn.units_left(Task::QueuedBatches) as u64;
+            if work == 0 || self.queues.awaits_verifications(cx) {
                 queue.queue_for(held.incoming.stage).push_front(held);
                 self.queues.by_partition.insert(topic_partition, queue);
                 self.queues.blocked.push_back(topic_partition);
                 return;
             }
-            held.params.allowance.work = *work;
+            held.params.allowance.work = work;
             let tried = self.append_if_leader(
                 cx,
                 held.incoming,
@@ -282,7 +282,7 @@ impl Produces {
                 &mut held.params,
                 Some(&held.records),
             );
-            *work = held.params.allowance.work;
+            cx.turn.spend(Task::QueuedBatches, (work - held.params.allowance.work) as usize);
             let result = match tried {
                 Ok(()) => Ok(()),
                 Err(NotAppended::Refused(refusal)) => Err(refusal),
@@ -296,7 +296,7 @@ impl Produces {
                     };
                 }
             };
-            *work = work.saturating_sub(held.memory.bytes() as u64);
+            cx.turn.spend(Task::QueuedBatches, held.memory.bytes());
             queue.moved_at = cx.core.now();
             self.finish(cx, held, result);
         }
@@ -305,18 +305,19 @@ impl Produces {
     /// Refuses all batches of a queue together, so that none of them overtakes another.
     fn give_up(&mut self, cx: &mut Context<'_>, topic_partition: TopicPartition, mut queue: Queue) {
         cx.refused(ExhaustedResource::DiskTime, Fault::Broker, &name_of(cx, topic_partition));
+        let why = queue.reason.description().remedy;
         while let Some(held) = queue.pop() {
             self.remember_refusal(cx, topic_partition, &held.records, ErrorCode::RequestTimedOut);
             self.finish(
                 cx,
                 held,
-                Err(ProduceError::new(ErrorCode::RequestTimedOut, queue.reason.advice())),
+                Err(ProduceError::new(ErrorCode::RequestTimedOut, why)),
             );
         }
     }
 
     fn finish(&mut self, cx: &mut Context<'_>, mut held: Held, result: Result<(), ProduceError>) {
-        self.queues.backlog.remove(held.incoming.to.topic, held.memory.bytes());
+        self.queues.backlog.remove(&held.incoming.to.topic, held.memory.bytes());
         self.verify(cx, &mut held.params);
         if let Err(refusal) = result {
             self.refuse_later(cx, held.params.on_behalf, held.incoming, refusal);
