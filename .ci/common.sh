@@ -1,4 +1,4 @@
-# What .ci/run, .ci/nightly and .ci/release have in common. They source this file.
+# What the scripts in this folder have in common. They source this file.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CARGO_TERM_COLOR=never
@@ -109,4 +109,47 @@ install_go_and_node() {
     fi
     export PATH=$folder/bin:$PATH GOTOOLCHAIN=local
     has_new_go
+}
+
+# The commit of the last release, from which the upgrade is tested. This is version 0.3.0.
+last_release=${RINGLOG_UPGRADE_FROM:-c8ea25a70730}
+
+# The long suites with real processes run on a release build.
+prepare_suites() {
+    install_suite_tools
+    step cargo build --release --locked
+    step cargo build --locked --workspace --all-targets
+}
+acceptance() { target/debug/acceptance "$@"; }
+
+# Runs the calling script's functions part_NAME, either all or those that the arguments name. The
+# function `prepare` runs first, if there is one. Each run draws a new $seed.
+run_parts() {
+    local part parts failed=()
+    mapfile -t parts < <(sed -n 's/^part_\(.*\)() {$/\1/p' ".ci/${0##*/}")
+    if [[ ${1-} == --list ]]; then
+        printf '%s\n' "${parts[@]}"
+        return
+    fi
+    (($#)) || set -- "${parts[@]}"
+    for part in "$@"; do
+        declare -F "part_$part" >/dev/null || { echo "There is no part '$part'. The parts are: ${parts[*]}" >&2; return 2; }
+    done
+    seed=${RINGLOG_FIRST_SEED:-$SRANDOM}
+    export RINGLOG_FIRST_SEED=$seed
+    echo "=== To repeat these seeds, set RINGLOG_FIRST_SEED=$seed"
+    if declare -F prepare >/dev/null; then prepare; fi
+    for part in "$@"; do
+        # A part ends at its first failure, and the others still run. Bash would ignore `set -e` in
+        # a subshell on the left of `||`.
+        set +e
+        (set -e; "part_$part")
+        (($? == 0)) || failed+=("$part")
+        set -e
+    done
+    if ((${#failed[@]})); then
+        echo "Some parts failed. Repeat them with: RINGLOG_FIRST_SEED=$seed $0 ${failed[*]}" >&2
+        return 1
+    fi
+    echo "These parts passed in $((SECONDS / 60)) minutes: $*"
 }

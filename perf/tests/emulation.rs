@@ -1,4 +1,4 @@
-//! Measures `perf emulate` from outside. `.ci/nightly loadgen` runs the modules named `truth`.
+//! Measures `perf emulate` from outside. `.ci/weekly loadgen` runs the modules named `truth`.
 
 #![forbid(unsafe_code)]
 

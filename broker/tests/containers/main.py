@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Tests the image and the compose files in Docker, and the Helm chart in Kubernetes.
 
-It needs root. `.ci/nightly containers` installs the other programs that it needs, and runs it.
+It needs root. `.ci/weekly containers` installs the other programs that it needs, and runs it.
 It uses the machine's Docker if one runs, and otherwise a private one. The chart always needs the private one.
 With PERF_KEEP set, the files of the run stay in perf/cache/containers/shared.
 """

@@ -1,6 +1,6 @@
 //! Makes each array and each string of every API long, and measures what the request costs.
 //!
-//! For the whole sweep, run `.ci/nightly costs`.
+//! For the whole sweep, run `.ci/weekly costs`.
 //! `RINGLOG_SWEEP_APIS=Metadata,Fetch` selects APIs, and `RINGLOG_SWEEP_LENGTH=10000` leaves out
 //! longer arrays and bytes, which suits a build without optimisation.
 
@@ -15,7 +15,8 @@ use ringlog_wire::edit::Field;
 use super::node::{Node, REQUEST_BYTES_MAX, exchange, frame, last};
 use crate::common::Client;
 
-const TURN_MAX: Duration = Duration::from_millis(100);
+/// A longer turn is marked in the output. It depends on the machine, so it fails no test.
+const TURN_GOAL: Duration = Duration::from_millis(100);
 
 /// How a field is made long.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -156,7 +157,6 @@ struct Sweep {
     /// One in this many cases runs.
     step: usize,
     length_max: usize,
-    turn_max: Duration,
 }
 
 impl Sweep {
@@ -186,8 +186,8 @@ impl Sweep {
                     "{ms} ms, {mib} MiB: {api} v{version} {path} {shape:?} {length}, \
                      rights {has_rights}, response {answer:?}"
                 );
-                println!("{line}");
-                if peak > REQUEST_BYTES_MAX || turn >= self.turn_max {
+                println!("{line}{}", if turn >= TURN_GOAL { "   SLOW" } else { "" });
+                if peak > REQUEST_BYTES_MAX {
                     failures.push(line);
                 }
                 // The memory of earlier cases must not count against later ones.
@@ -205,14 +205,14 @@ impl Sweep {
 
 #[test]
 fn a_sample_of_long_requests_stays_within_the_memory_bound() {
-    let sample = Sweep { step: 53, length_max: REQUEST_ELEMENTS_MAX, turn_max: Duration::MAX };
+    let sample = Sweep { step: 53, length_max: REQUEST_ELEMENTS_MAX };
     let failures = sample.run(&Vec::from_iter(TABLE), true);
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]
 #[ignore = "takes minutes, and needs an optimised build"]
-fn no_long_request_takes_too_much_memory_or_too_long_a_turn() {
+fn no_long_request_takes_too_much_memory() {
     let apis = std::env::var("RINGLOG_SWEEP_APIS");
     let length = std::env::var("RINGLOG_SWEEP_LENGTH");
     let mut rows = Vec::from_iter(TABLE);
@@ -220,7 +220,7 @@ fn no_long_request_takes_too_much_memory_or_too_long_a_turn() {
         rows.retain(|row| apis.split(',').any(|name| name == row.api.name));
     }
     let length_max = length.map_or(usize::MAX, |text| text.parse().expect("a number"));
-    let sweep = Sweep { step: 1, length_max, turn_max: TURN_MAX };
+    let sweep = Sweep { step: 1, length_max };
     let failures = [true, false].map(|has_rights| sweep.run(&rows, has_rights)).concat();
     assert!(failures.is_empty(), "{failures:#?}");
 }

@@ -100,7 +100,7 @@ fn nothing_is_left_unfinished() {
     assert_none("unfinished", &offenders);
 }
 
-/// `.ci/nightly planted` runs the tests that the patches name.
+/// `.ci/weekly planted` runs the tests that the patches name.
 #[test]
 fn every_planted_bug_applies_and_names_a_test() {
     let mut offenders = Vec::new();

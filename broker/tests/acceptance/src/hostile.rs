@@ -30,7 +30,7 @@ use crate::promises::Promises;
 /// The options of `cargo acceptance hostile`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Use small sizes, and do not enforce the limits that need a quiet machine
+    /// Use small sizes
     #[arg(long)]
     quick: bool,
     /// Parts to run
@@ -73,7 +73,6 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
         seed: arguments.seed,
         promises: Promises::default(),
     };
-    harness.promises.ignores_speed = pace.is_quick;
     for name in &arguments.parts {
         let part = PARTS.iter().find(|(known, _)| known == name);
         let (name, part) = part.ok_or_else(|| format!("--parts: there is no {name:?}"))?;
@@ -88,7 +87,6 @@ fn pace(arguments: &Arguments) -> Pace {
     let is_quick = arguments.quick;
     let or = |quick: f64, full: f64| if is_quick { quick } else { full };
     Pace {
-        is_quick,
         frames: arguments.frames.unwrap_or(or(3e3, 1e6) as u64),
         failed_logins: or(1e4, 1e6) as u64,
         seconds: or(3.0, 25.0),

@@ -178,14 +178,14 @@ mod tests {
 
     use super::Arguments;
 
-    const NIGHTLY: &str = include_str!("../../../../.ci/nightly");
+    const WEEKLY: &str = include_str!("../../../../.ci/weekly");
     /// These commands check nothing, and run until they are interrupted.
     const TOOLS: [&str; 2] = ["acceptance record", "acceptance cluster up"];
 
     /// Checks the suite that `words` start, or each suite below it.
-    fn assert_runs_nightly(words: &str, command: &Command) {
+    fn assert_runs_weekly(words: &str, command: &Command) {
         for inner in command.get_subcommands() {
-            assert_runs_nightly(&format!("{words} {}", inner.get_name()), inner);
+            assert_runs_weekly(&format!("{words} {}", inner.get_name()), inner);
         }
         if command.has_subcommands() || TOOLS.contains(&words) {
             return;
@@ -194,7 +194,7 @@ mod tests {
             let is_left_out = ["#", "--parts", "--quick"].iter().any(|it| line.contains(it));
             !is_left_out && format!("{line} ").contains(&format!("{words} "))
         };
-        assert!(NIGHTLY.lines().any(runs_in_full), ".ci/nightly does not run `{words}` in full");
+        assert!(WEEKLY.lines().any(runs_in_full), ".ci/weekly does not run `{words}` in full");
         if let Some(parts) = command.get_arguments().find(|it| it.get_id() == "parts")
             && let [default] = parts.get_default_values()
         {
@@ -204,9 +204,9 @@ mod tests {
     }
 
     #[test]
-    fn every_suite_runs_nightly_with_all_its_parts() {
+    fn every_suite_runs_weekly_with_all_its_parts() {
         let mut command = Arguments::command().disable_help_subcommand(true);
         command.build();
-        assert_runs_nightly("acceptance", &command);
+        assert_runs_weekly("acceptance", &command);
     }
 }

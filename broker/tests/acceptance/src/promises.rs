@@ -26,19 +26,17 @@ struct Row {
 pub struct Promises {
     /// The part of the experiment that rows belong to from now on.
     pub part: &'static str,
-    /// Whether this is a quick run. It reports the figures that depend on the machine's speed, but
-    /// does not enforce their limits; see [`Promises::of_speed`].
-    pub ignores_speed: bool,
     rows: Vec<Row>,
-    /// True during [`Promises::of_speed`] in a quick run.
-    drops_limits: bool,
+    /// True during [`Promises::of_speed`].
+    is_timing: bool,
 }
 
 impl Promises {
     /// Adds a row for which the caller has already decided whether the limit was met.
     pub fn row(&mut self, what: &str, found: String, promise: String, is_kept: bool) {
-        let (promise, is_kept) =
-            if self.drops_limits { (String::new(), true) } else { (promise, is_kept) };
+        if self.is_timing && !is_kept {
+            return self.note(what, format!("{found}, which misses the goal {promise}"));
+        }
         let mark = if is_kept { "" } else { "   BROKEN" };
         println!("  {what}: {found} {promise}{mark}");
         if !is_kept {
@@ -47,11 +45,12 @@ impl Promises {
         self.rows.push(Row { part: self.part, what: what.into(), found, promise, is_kept });
     }
 
-    /// Adds lines whose limits only a fast and quiet machine can meet.
+    /// Adds lines whose limits only a fast and quiet machine can meet. A miss is reported, and does
+    /// not fail the suite.
     pub fn of_speed(&mut self, add: impl FnOnce(&mut Promises)) {
-        self.drops_limits = self.ignores_speed;
+        self.is_timing = true;
         add(self);
-        self.drops_limits = false;
+        self.is_timing = false;
     }
 
     /// Adds a value that is only reported and has no limit.

@@ -24,7 +24,7 @@ use crate::s3;
 /// The options of `cargo acceptance tier`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Use small sizes, and do not enforce the limits on speed
+    /// Use small sizes
     #[arg(long)]
     quick: bool,
     /// Parts to run. All but oracle and restore need root
@@ -89,7 +89,6 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     }
     let machine = Machine::read(workspace)?;
     let mut promises = Promises::default();
-    promises.ignores_speed = arguments.quick;
     let outcome = run_parts(workspace, arguments, is_large, &mut promises);
     outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
     promises.report(workspace, &machine, "tier")
@@ -121,6 +120,7 @@ fn run_parts(
             begin(promises, "catch-up");
             let plan = catch_up::Plan {
                 delay_ms: arguments.delay_ms,
+                is_full_run: !arguments.quick,
                 pairs: arguments.pairs.unwrap_or(or(1, 5)),
                 seconds: arguments.seconds.unwrap_or(or(3, 8)),
             };

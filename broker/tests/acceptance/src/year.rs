@@ -47,7 +47,7 @@ const HUGE_MEMORY_MIB: u32 = 192;
 /// The options of `cargo acceptance year`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Use small sizes and only Ringlog, and do not judge how long clients wait
+    /// Use small sizes and only Ringlog
     #[arg(long)]
     quick: bool,
     /// Episodes to run [default: all]
@@ -93,7 +93,6 @@ impl Arguments {
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let machine = Machine::read(workspace)?;
     let mut promises = Promises::default();
-    promises.ignores_speed = arguments.quick;
     let only = arguments.only.or(arguments.quick.then_some(Kind::Ringlog));
     let mut of_kafka = BTreeMap::<_, Vec<Report>>::new();
     for kind in only.map_or(vec![Kind::Kafka, Kind::Ringlog], |kind| vec![kind]) {

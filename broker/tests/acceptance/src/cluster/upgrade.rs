@@ -23,8 +23,8 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE", conflicts_with = "from")]
     old: Option<PathBuf>,
     /// Build the old version from this commit or tag
-    #[arg(long, value_name = "COMMIT", default_value = "HEAD~1")]
-    from: String,
+    #[arg(long, value_name = "COMMIT", required_unless_present = "old")]
+    from: Option<String>,
 }
 
 /// Runs the experiment.
@@ -36,7 +36,7 @@ pub fn run(
     promises.part = "start";
     let old = match &arguments.old {
         Some(path) => path.clone(),
-        None => workspace.build_commit(&arguments.from)?,
+        None => workspace.build_commit(arguments.from.as_deref().expect("clap requires it"))?,
     };
     let old = old.canonicalize().map_err(|error| format!("{}: {error}", old.display()))?;
     let new = workspace.binaries().join("ringlog").canonicalize()?;

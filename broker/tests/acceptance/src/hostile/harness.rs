@@ -21,7 +21,6 @@ const GOOD_INTERVAL: Duration = Duration::from_millis(2);
 /// The durations and counts of one kind of run.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    pub is_quick: bool,
     pub frames: u64,
     pub failed_logins: u64,
     pub seconds: f64,

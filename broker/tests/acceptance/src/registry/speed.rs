@@ -28,7 +28,7 @@ const RATIO_MIN: f64 = 0.95;
 /// The options of `cargo acceptance registry speed`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Use small sizes, and do not judge the figures
+    /// Use small sizes
     #[arg(long)]
     quick: bool,
     /// Pairs of measurements of the producers' rate
@@ -50,7 +50,6 @@ pub fn run(
     promises: &mut Promises,
 ) -> Result<(), Failure> {
     promises.part = "speed";
-    promises.ignores_speed = arguments.quick;
     process::pin_to(1)?;
     let folder = TemporaryFolder::new(workspace.work(), "registry-speed")?;
     let setup = Setup::new(workspace, Kind::Ringlog { shards: 1 }, folder.path());

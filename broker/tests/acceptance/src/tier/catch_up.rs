@@ -33,6 +33,8 @@ const PRODUCER: &str = "--connections 1 --batch-messages 10 --rate 10k --warmup 
 /// What to measure.
 #[derive(Clone, Copy)]
 pub struct Plan {
+    /// Whether the S3 server and the consumer get only idle CPU time.
+    pub is_full_run: bool,
     /// The time that the relay adds to each request.
     pub delay_ms: u64,
     pub pairs: u32,
@@ -52,8 +54,7 @@ struct Pair {
 
 /// Measures the pairs. The first broker reaches the bucket through the relay from now on.
 pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result<(), Failure> {
-    let is_full_run = !promises.ignores_speed;
-    let distant = start_relay(large.s3.as_ref().expect("it is tiered"), plan, is_full_run)?;
+    let distant = start_relay(large.s3.as_ref().expect("it is tiered"), plan)?;
     large.cluster.stop_broker(1)?;
     large.cluster.use_s3(distant);
     large.cluster.start_broker(1, Kind::Ringlog)?;
@@ -71,7 +72,7 @@ pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result
             let alone = || producer_p99(large, id, plan);
             // The order alternates, so that a drift of the machine favours neither side.
             let first = number.is_multiple_of(2).then(alone).transpose()?;
-            let (consumer, beside) = read_beside_producer(large, id, plan, is_full_run)?;
+            let (consumer, beside) = read_beside_producer(large, id, plan)?;
             Ok((consumer, beside, first.map_or_else(alone, Ok)?))
         };
         let (consumer, beside, alone) = measure(1)?;
@@ -97,10 +98,10 @@ pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result
 }
 
 /// Returns the address at which the S3 server answers late.
-fn start_relay(s3: &S3, plan: Plan, is_full_run: bool) -> Result<SocketAddr, Failure> {
+fn start_relay(s3: &S3, plan: Plan) -> Result<SocketAddr, Failure> {
     let from = SocketAddr::new(s3.endpoint.ip(), free_ports(1).port());
     let to = s3.endpoint;
-    if is_full_run {
+    if plan.is_full_run {
         process::run(
             "chrt",
             ["--idle", "--all-tasks", "--pid", "0", &s3.server().id().to_string()],
@@ -108,7 +109,7 @@ fn start_relay(s3: &S3, plan: Plan, is_full_run: bool) -> Result<SocketAddr, Fai
     }
     // The relay's threads inherit the priority of the thread that starts them.
     let starter = thread::spawn(move || {
-        if is_full_run {
+        if plan.is_full_run {
             process::yield_to_others().map_err(|failure| anyhow!("{failure}"))?;
         }
         relay::start(from, to, Duration::from_millis(plan.delay_ms) / 2)
@@ -139,12 +140,11 @@ fn read_beside_producer(
     large: &Large<'_>,
     id: u8,
     plan: Plan,
-    is_full_run: bool,
 ) -> Result<(f64, f64), Failure> {
     let arguments = format!("--topic {TOPIC} --repeat --duration 600");
     let Large { cluster, .. } = large;
     let mut command = cluster.loadgen.command("consume", cluster.address(1), &words(&arguments));
-    if is_full_run {
+    if plan.is_full_run {
         command = process::at_idle_priority(&command);
     }
     let consumer = Running::start(&mut command)?;

@@ -1,7 +1,7 @@
-name: nightly
+name: weekly
 on:
   schedule:
-    - cron: "17 2 * * *"
+    - cron: "17 2 * * 6"
   workflow_dispatch:
 permissions:
   contents: read
@@ -12,9 +12,9 @@ jobs:
       names: ${{ steps.list.outputs.names }}
     steps:
       - uses: actions/checkout@v4
-      # These parts judge times and rates, and a shared runner is too noisy for that.
+      # The part `loadgen` checks measuring tools against known delays, and a shared runner is too noisy for that.
       - id: list
-        run: echo "names=$(.ci/nightly --list | grep -Evx 'hostile|loadgen|registry_speed|year' | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
+        run: echo "names=$(.ci/weekly --list | grep -vx loadgen | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
   run:
     needs: parts
     runs-on: ubuntu-24.04
@@ -28,6 +28,6 @@ jobs:
         # The parts `upgrade` and `containers` also build older commits.
         with:
           fetch-depth: 0
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/nightly "$PART"
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/weekly "$PART"
         env:
           PART: ${{ matrix.part }}
