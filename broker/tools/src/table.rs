@@ -1,10 +1,12 @@
 //! Prints tables with aligned columns.
 
+use comfy_table::{CellAlignment, ColumnConstraint, Table, Width, presets};
+
 use crate::output::printable;
 
-/// The most characters to which a column is padded. Clients choose some cells, and `format!` panics
-/// on a width above 65,535.
-const WIDTH_MAX: usize = 250;
+/// A longer cell continues on the next line, unless it is the last of its row. Clients choose some
+/// cells. The longest name of a partition fits.
+const WIDTH_MAX: u16 = 300;
 
 /// Whether a cell is a number, with or without a unit of size.
 fn is_number(cell: &str) -> bool {
@@ -16,19 +18,20 @@ fn is_number(cell: &str) -> bool {
 /// are right-aligned. Control characters in cells are escaped.
 pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
     assert!(rows.iter().all(|row| row.len() == head.len()), "every row has every column");
-    let mut lines = vec![String::new(); rows.len() + 1];
-    for (column, name) in head.iter().enumerate() {
-        let mut cells = vec![name.to_string()];
-        cells.extend(rows.iter().map(|row| printable(&row[column])));
-        let width = cells.iter().map(|it| it.chars().count()).fold(0, usize::max).min(WIDTH_MAX);
-        let mut values = cells[1..].iter().filter(|cell| *cell != "-").peekable();
-        let is_numeric = values.peek().is_some() && values.all(|cell| is_number(cell));
-        for (line, cell) in lines.iter_mut().zip(&cells) {
-            *line +=
-                &if is_numeric { format!("{cell:>width$}  ") } else { format!("{cell:<width$}  ") };
+    let mut table = Table::new();
+    table.load_preset(presets::NOTHING).set_header(head);
+    table.add_rows(rows.iter().map(|row| row.iter().map(|cell| printable(cell))));
+    for (index, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, 2));
+        if index + 1 < head.len() {
+            column.set_constraint(ColumnConstraint::UpperBoundary(Width::Fixed(WIDTH_MAX)));
+        }
+        let mut values = rows.iter().map(|row| &row[index]).filter(|cell| *cell != "-").peekable();
+        if values.peek().is_some() && values.all(|cell| is_number(cell)) {
+            column.set_cell_alignment(CellAlignment::Right);
         }
     }
-    lines.iter().map(|line| format!("{}\n", line.trim_end())).collect()
+    table.trim_fmt() + "\n"
 }
 
 #[cfg(test)]
@@ -42,5 +45,12 @@ mod tests {
         let expected = "TOPIC   PARTITIONS  NOTE\norders          12  a\nx                3\n";
         assert_eq!(render(&["TOPIC", "PARTITIONS", "NOTE"], &rows), expected);
         assert_eq!(render(&["TOPIC"], &[]), "TOPIC\n");
+    }
+
+    #[test]
+    fn a_very_long_cell_is_printed_whole() {
+        let long = "x".repeat(100_000);
+        let table = render(&["A", "B"], &[vec![long.clone(), long]]);
+        assert_eq!(table.matches('x').count(), 200_000);
     }
 }
